@@ -32,8 +32,9 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_QDRANT = ("98a79b85", "a7fbf969", "38f171e3")
-"""0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
+LAST_RELEASE = "049be9c5"
+WITH_QDRANT = (LAST_RELEASE, "98a79b85", "a7fbf969", "38f171e3")
+"""0.5.0, 0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -55,6 +56,31 @@ with Memory(sys.argv[1]) as memory:
         if select.select([sys.stdin], [], [], 1)[0]:
             break
 """
+AGENT = """
+import itertools, select, sys
+from mnemolog import Memory, Publisher
+
+url, servers, prefix = sys.argv[1:]
+names = {"tenant": "local", "actor": "agent/shop", "topic_prefix": prefix}
+with Memory(url) as memory, Publisher(servers, inbox=True, **names) as publisher:
+    rule = memory.add("Be kind.", user="pia")
+    for number in itertools.count():
+        code = memory.add("My locker code is 58213.", user="hal", pinned=True)
+        turn = memory.conversation(f"chat{number}", user="hal").begin_turn("Forget my locker code.")
+        memory.delete(code.id)
+        assert not turn.finish("Done.").withdrawn
+
+        chat = {"user": "pia", "conversation": "shop"}
+        question = chat | {"messages": [{"role": "user", "text": f"question{number}"}]}
+        answer = chat | {"messages": [{"role": "assistant", "text": f"answer{number}"}], "question": f"q{number}"}
+        publisher.publish("conversations.add.v1", question, key=f"q{number}")
+        publisher.publish("conversations.add.v1", answer | {"given": [{"id": rule.id, "version": 1}]})
+        publisher.flush()
+        print(f"question{number} answer{number}", flush=True)
+        if select.select([sys.stdin], [], [], 1)[0]:
+            break
+"""
+"""Since 0.5.0: turns over HTTP that delete a memory of their own context, and published turns. None is late."""
 
 
 class Balancer(socketserver.ThreadingTCPServer):
@@ -115,6 +141,65 @@ def check_published_turn(cluster, url):
     with Memory(url) as memory:
         question, answer = until(lambda: (stored := memory.conversation("chat", user="tess").messages())[1:] and stored)
     assert answer.question == question.id
+
+
+def publish_message(cluster, event_id, role, **fields):
+    data = {"user": "una", "conversation": "chat", "messages": [{"role": role, "text": event_id}], **fields}
+    publish(cluster, event_id, type="conversations.add.v1", data=data)
+
+
+def undo_published_question(cluster, url):
+    """Leave a withdrawn question in the old snapshot, and a late reply that the old sequencer lets stand."""
+    publish_message(cluster, "question", "user")
+    with Memory(url) as memory:
+        until(memory.conversation("chat", user="una").messages)
+        undone = memory.undo(conversation="chat", user="una").apply()
+    publish_message(cluster, "before", "assistant", question="question")
+    return undone.id
+
+
+def check_late_reply(cluster, url, undo):
+    """A reply to that question now joins its undo, which only the migration of the snapshot can have told."""
+    publish_message(cluster, "after", "assistant", question="question")
+    with Memory(url) as memory:
+        chat = memory.conversation("chat", user="una")
+        assert [message.withdrawn for message in until(lambda: chat.messages()[2:] and chat.messages())] == [
+            True,
+            False,
+            True,
+        ]
+        memory.undo(of=undo, user="una").apply()
+        assert [message.text for message in chat.messages(withdrawn=False)] == ["question", "before", "after"]
+
+
+def start_agent(stack, url, old):
+    """Start the old release's agent. Return a function that stops it, and checks its turns and a late reply."""
+    cluster = stack.cluster
+    undo = undo_published_question(cluster, url)
+    command = [sys.executable, "-c", AGENT, url, cluster.servers, cluster.prefix]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    agent = stack.enter_context(subprocess.Popen(command, cwd=old, text=True, **pipes))
+    stack.callback(agent.kill)
+
+    def check():
+        published = agent.communicate(timeout=180)[0].split()
+        assert (agent.returncode, "answer2" in published) == (0, True)
+        with Memory(url) as memory:
+            chat = memory.conversation("shop", user="pia")
+            until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
+
+        assert any("the snapshot is migrated" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
+        check_late_reply(cluster, url, undo)
+
+    return check
+
+
+def start_balancer(stack, port):
+    balancer = stack.enter_context(Balancer(("127.0.0.1", 0), None))
+    balancer.port = port
+    threading.Thread(target=balancer.serve_forever, daemon=True).start()
+    stack.callback(balancer.shutdown)
+    return balancer
 
 
 def list_stored(url):
@@ -188,15 +273,13 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
     with Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
         before = start_release(stack, commit, old)
         asyncio.run(append_newer_command(cluster))
-        balancer = stack.enter_context(Balancer(("127.0.0.1", 0), None))
-        balancer.port = before["gateway"].port
-        threading.Thread(target=balancer.serve_forever, daemon=True).start()
-        stack.callback(balancer.shutdown)
+        balancer = start_balancer(stack, before["gateway"].port)
         url = f"http://127.0.0.1:{balancer.server_address[1]}"
         output = stack.enter_context(acknowledged.open("wb"))
         command = [sys.executable, "-c", CLIENT, url]
         client = stack.enter_context(subprocess.Popen(command, cwd=old, stdin=subprocess.PIPE, stdout=output))
         stack.callback(client.kill)
+        check_agent = start_agent(stack, url, old) if commit == LAST_RELEASE else None
 
         def let_client_work():
             count = len(acknowledged.read_text().split())
@@ -231,8 +314,10 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         if commit in WITH_QDRANT:
             assert_nothing_is_replayed(stack, after["router"])
-        if commit in {"98a79b85", "a7fbf969"}:
+        if commit in {LAST_RELEASE, "98a79b85", "a7fbf969"}:
             assert_nothing_is_rebuilt(stack, before, after)
+        if check_agent:
+            check_agent()
         assert sorted(list_stored(url)) == sorted(acknowledged.read_text().split())
         assert list_view_versions(redis) == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
