@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import OWN_LIST, Call, is_step, is_unfinished, pair_steps
+from mnemolog.domain.steps import OWN_LIST, Call, is_step, is_unfinished, pair_steps, read_calls
 from mnemolog.domain.transcript import find_pending, read_metadata, split_turns
 from mnemolog.service.turns.step_block import Step, cut_steps, limit_own_steps, limit_withdrawn, list_steps
 
@@ -41,13 +41,19 @@ def list_steps_since(earlier_rows: Sequence[MessageRow], tail: Sequence[MessageR
 
 
 def list_open_calls(tail: Sequence[MessageRow]) -> list[Call]:
-    """Return the calls without a result in the conversation's last reply, if that is a standing step of this turn."""
-    replies = [row for row in tail if _is_reply(row)]
+    """Return the calls without a result in the last reply to the tail's question, if that is a standing step.
+
+    A tool that another turn has called since is left out, because that turn may have made up for the call.
+    """
+    own_turn = next((turn for turn in split_turns(tail) if turn[0] is tail[0]), [])
+    replies = [row for row in own_turn if _is_reply(row)]
     if not replies or replies[-1].get("withdrawn") or tail[0].get("withdrawn"):
         return []
 
-    own_turn = next(turn for turn in split_turns(tail) if turn[0] is tail[0])
-    return [call for row, call, result in pair_steps(own_turn) if row is replies[-1] and call and not result]
+    step = replies[-1]
+    called_since = {call.name for row in tail if row["number"] > step["number"] for call in read_calls(row)}
+    open_calls = [call for row, call, result in pair_steps(own_turn) if row is step and call and not result]
+    return [call for call in open_calls if call.name not in called_since]
 
 
 def _is_reply(row: MessageRow) -> bool:

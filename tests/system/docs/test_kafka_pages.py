@@ -7,7 +7,9 @@ exports, rebuilds and audits work through each of them, even if it is empty.
 import json
 import os
 import re
+import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -19,6 +21,8 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
+from confluent_kafka import Producer
+from kafka import KafkaProducer
 from redis import Redis
 
 from deploy.stack.kafka import JAVA_OPTIONS, CannotStart, free_port, libraries
@@ -27,6 +31,7 @@ from mnemolog import Memory, Publisher
 from tests.support.containers import skip_or_fail
 from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
 from tests.support.redis_servers import KVROCKS, RedisServer
+from tests.support.refund_desk import install_typescript_program, serve_refund_desk
 from tests.support.terminal import Page, Terminal
 from tests.support.waiting import until
 
@@ -180,8 +185,58 @@ def test_the_story_of_the_publishing_page(site, terminal):
             subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
             assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
+        page.take("agent.mts")  # The next test runs these two.
+        page.take("async function resume")
+
         terminal.run(page.take("memory.forget"))
         terminal.variables["memory"].close()
+
+
+@pytest.mark.skipif(not os.environ.keys() >= {"TEST_KAFKAJS", "TEST_TYPESCRIPT"}, reason="no folders of npm packages")
+def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, terminal, monkeypatch):
+    page = Page("kafka/publishing.md", "## Resume after a crash")
+    program = page.take("kafkajs", {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"})
+    command = page.take("node agent.mts")
+    install_typescript_program("agent.mts", program.code)
+
+    with serve_refund_desk() as desk:
+        for name, value in desk.variables.items():
+            monkeypatch.setenv(name, value)
+        for desk.kills_at in ("first request", "payment", "second request"):
+            with subprocess.Popen(shlex.split(command.code), stdout=subprocess.DEVNULL) as desk.agent:
+                assert desk.agent.wait(120) == -signal.SIGKILL
+            # Other turns go on meanwhile.
+            site.memory.conversation("refunds", user="cal").begin_turn("Hello?").finish("One moment.")
+
+        desk.kills_at = None
+        terminal.run(command)
+        terminal.run(command)
+
+    assert desk.requests == ["first request"] * 2 + ["payment"] * 2 + ["second request"] * 2
+    assert len(desk.payments) == 1
+    question, *others = site.memory.conversation("refunds", user="cal").messages()
+    replies = [(reply.role, reply.text) for reply in others if reply.question == question.id]
+    assert replies == [("assistant", ""), ("tool", "paid"), ("assistant", "Order 7 is refunded.")]
+    assert [message.text for message in others if message.role == "user"] == ["Hello?"] * 3
+
+
+def test_librdkafka_chooses_the_partitions_of_java_only_with_the_pages_setting(kafka):
+    cluster = kafka.topics(8)
+    topic, users = cluster.topic("memory.inbox"), [f"user-{number}".encode() for number in range(20)]
+
+    def choose_partitions(settings):
+        partitions = {}
+        producer = Producer({"bootstrap.servers": cluster.servers} | settings)
+        for user in users:
+            producer.produce(
+                topic, b"", user, on_delivery=lambda _, sent: partitions.update({sent.key(): sent.partition()})
+            )
+        assert producer.flush(60) == 0
+        return partitions
+
+    with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
+        as_java = {user: producer.send(topic, b"", user).get(60).partition for user in users}
+    assert choose_partitions({"partitioner": "murmur2_random"}) == as_java != choose_partitions({})
 
 
 def test_the_readmes_program_finds_what_it_has_published(site, capsys):

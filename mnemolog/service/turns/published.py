@@ -1,0 +1,50 @@
+"""Find the message of a published event, once reads show all that was published for its user.
+
+Only the sequencer knows the ids of events, in its idempotency window. So it is sent a probe under the event's command
+id. The probe follows all earlier commands of its slot, so its outcome also ends the wait for them.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.message import make_probe
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import command_id, parse_id, slot_of
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.ports import Ports
+
+_INBOX_SECONDS = 5.0
+_INBOX_WAITS = (
+    "cannot tell that all published events have left the inbox, so this turn may have more steps than are stored;"
+    " retry, and check that the router workers run"
+)
+_NO_EVENT = (
+    "this source has published no message under this id for this user and agent, or the event was rejected or is over"
+    " a day old; publish the question, or name its message's id"
+)
+
+
+async def find_published(ports: Ports, ctx: Context, chat: Filter, source: str, event_id: str) -> str:
+    """Return the id of an event's first message. A message's own id is returned as it is. Raises ServiceError."""
+    if ports.inbox is not None:
+        try:
+            await ports.inbox.wait_forwarded(_INBOX_SECONDS)
+        except Unavailable:
+            raise ServiceError(Failure.AWAY, _INBOX_WAITS, retry_after=1) from None
+
+    # In a path, slashes and dots are encoded twice. In `POST /commands`, the credential stands for the source.
+    event_ids = dict.fromkeys([event_id.replace("%2F", "/").replace("%2E", "."), event_id])
+    actors = dict.fromkeys([source, ctx.principal.actor])
+    command_ids = [command_id(ctx.tenant, actor, name) for actor in actors for name in event_ids]
+
+    probe = make_probe(slot_of(ctx.tenant, chat.agent or "", chat.invoker or ""))
+    envelopes = [ports.bus.make_envelope(ctx, identifier, probe) for identifier in command_ids]
+    for result in await ports.bus.send_envelopes(ctx, envelopes):
+        if isinstance(result, Rejected) and result.existing:
+            return result.existing
+
+    if (message_id := parse_id(event_id)) is None:
+        raise ServiceError(Reason.NOT_FOUND, _NO_EVENT)
+    return message_id
