@@ -35,6 +35,7 @@ ACCEPTED = {
     r"mnemolog\.(cli\.people:'\\\\d\+ agents|cli\.terminal\.parser:_CHOICE|cluster\.clients:)": "no user's text",
     r"mnemolog\.domain\.aggregates\.space:_URL": "a URL has at most 2,083 characters",
     r"mnemolog\.domain\.masking\.values(:_ITS_OWN_NAME|\.is_placeholder)": "200 characters are judged",
+    r"mnemolog\.projections\.recall\.handbook:_STEPS": "3,000 characters are searched",
     r"language \d+:about_(person|talk|plans|answer)": "only short questions are matched",
 }
 """Patterns for the names of subjects that are slower than linear, each with the limit that makes this harmless."""
