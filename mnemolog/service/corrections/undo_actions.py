@@ -68,9 +68,9 @@ async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[
 def _describe_calls(row: MessageRow) -> list[UndoAction]:
     """Return a message's calls, or the call that a note of the chat route stands for."""
     calls: list[tuple[str, str | None, str]] = [*read_calls(row)]
-    match read_metadata(row, STEP_NOTE):
-        case {"call": str(call_id)}:
-            calls.append((call_id, None, ""))
+    note = read_metadata(row, STEP_NOTE)
+    if isinstance(note, dict) and isinstance(note.get("call"), str):
+        calls.append((note["call"], None, ""))
     if not calls:
         return []
 
