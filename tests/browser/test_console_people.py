@@ -116,7 +116,7 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     person = httpx.Client(base_url=office.server.url, headers=sign, trust_env=False)
     space = wrote(agent, "POST", "/api/v2/memory/new/", description="desk")["memorySpaceId"]
     session = wrote(agent, "POST", f"/api/v2/memory/{space}/sessions/", participants=["bob"])["id"]
-    said = {"body": {"content": "Gus was here"}, "emitter": {"type": "agent", "id": "gus"}, "type": "message"}
+    said = {"body": {"content": "Gus was here"}, "emitter": {"type": "expert", "id": "gus"}, "type": "message"}
     wrote(agent, "POST", f"/api/v2/memory/{space}/sessions/{session}/events/", **said)
     wrote(person, "PUT", "/people/bob/hold", reason="case 7")
     wrote(agent, "POST", "/memories", user="memories.gus", text="Likes jazz.")

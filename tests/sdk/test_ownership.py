@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.ownership import FORMS, GROUPS, World
 
-pytestmark = pytest.mark.sdk
+pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]
 CASES = [(caller, group) for caller in ("token", "view") for group in GROUPS]
 CASES += [("held admin", "people"), ("namesake", "people")]
 
