@@ -11,29 +11,34 @@ _SYSTEMS = {
     "no memory": "no memory",
 }
 """The beginning of each row in the manual, and its name in the README."""
-_TEXT = """\
+_ANSWERS = """\
 | A model's right answers, from 1,000 tokens of context | LoCoMo | BEAM |
 |---|--:|--:|
 {answers}
 
 These are model-labelled, on 100 held-out questions of each benchmark, for release 0.5.0. Other products'
-published figures have other readers and judges, so they do not compare with these.
-
+published figures have other readers and judges, so they do not compare with these."""
+_LIST = """\
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
   10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk."""
 
 
-def render_list(docs: Path) -> str:
-    """Return the table of answers, and the list of other headline figures."""
+def render_answers(docs: Path) -> str:
+    """Return the table of right answers."""
     page = docs / "reference/measurements.md"
     answers = [
         f"| {name} | {read_figure(page, row, 'LoCoMo'):.0%} | {read_figure(page, row, 'BEAM, 100K'):.0%} |"
         for row, name in _SYSTEMS.items()
     ]
-    return _TEXT.format(
-        answers="\n".join(answers).replace("%", " %"),
+    return _ANSWERS.format(answers="\n".join(answers).replace("%", " %"))
+
+
+def render_list(docs: Path) -> str:
+    """Return the list of the other headline figures."""
+    page = docs / "reference/measurements.md"
+    return _LIST.format(
         recall=100 * read_figure(page, "LoCoMo", "mnemolog"),
         peer_recall=100 * read_figure(page, "LoCoMo", "LanceDB's hybrid search"),
         turn_ms=read_figure(page, "**A turn**", "10,000"),

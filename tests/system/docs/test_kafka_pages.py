@@ -239,9 +239,10 @@ def test_librdkafka_chooses_the_partitions_of_java_only_with_the_pages_setting(k
     assert choose_partitions({"partitioner": "murmur2_random"}) == as_java != choose_partitions({})
 
 
-def test_the_readmes_program_finds_what_it_has_published(site, capsys):
+def test_the_readmes_program_publishes_a_memory(site, capsys):
     run_program(fill_in(*read_programs("../README.md", "py"), site.address))
-    assert capsys.readouterr().out == "Dee prefers dark mode.\n"
+    assert capsys.readouterr().out.startswith("Accepted(")
+    assert [entry.text for entry in until(lambda: site.memory.list(user="dee"))] == ["Likes tea."]
 
 
 def publish_in_other_ways(site, terminal):
