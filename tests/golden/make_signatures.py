@@ -109,6 +109,6 @@ def record_release(checkout: Path) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1] == "--describe":
-        print(json.dumps(_describe_release()))
+        json.dump(_describe_release(), sys.stdout)
     else:
         record_release(Path(sys.argv[1]))
