@@ -17,8 +17,10 @@ from mnemolog.producers.errors import (
     NotAllowed,
     NotPublished,
     PublishError,
+    Timeout,
     TooLarge,
     TopicMissing,
+    Unavailable,
 )
 from mnemolog.producers.prepared_commands import ABSENT, Absent
 from mnemolog.producers.publisher import Publisher
@@ -40,6 +42,8 @@ __all__ = [
     "Reason",
     "Receipt",
     "Rejected",
+    "Timeout",
     "TooLarge",
     "TopicMissing",
+    "Unavailable",
 ]

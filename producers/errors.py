@@ -6,9 +6,9 @@ MnemologError
     ├── TooLarge        the command is too long for the log, and was not sent
     ├── TopicMissing    the cluster has no such topic, or not as many partitions as it should
     ├── NotAllowed      the publisher lacks a right: check credentials and ACLs
-    ├── Away            the server or Kafka does not answer; the command may have been stored
+    ├── Unavailable     the server or Kafka does not answer; the command may have been stored
     │   └── NotPublished   some commands were not acknowledged; each of `receipts` raises the reason
-    └── Late            some outcomes have not arrived in time; the others are in `known`
+    └── Timeout         some outcomes have not arrived in time; the others are in `known`
 
 A command that got no answer can be retried with the same key: publishing is idempotent (guarantee 3).
 If a sequencer rejects a command, no error is raised: its outcome is `Rejected`, with a reason.
@@ -46,11 +46,11 @@ class NotAllowed(PublishError):
     """The publisher may not do this."""
 
 
-class Away(PublishError):
-    """The server or Kafka does not answer."""
+class Unavailable(PublishError):
+    """The server or Kafka does not answer. `Memory` raises a class of its own with this name."""
 
 
-class NotPublished(Away):
+class NotPublished(Unavailable):
     """Some commands were not acknowledged; `receipts` are theirs."""
 
     def __init__(self, message: str, receipts: Sequence[Receipt]) -> None:
@@ -59,10 +59,15 @@ class NotPublished(Away):
         self.receipts = tuple(receipts)
 
 
-class Late(PublishError):
+class Timeout(PublishError):
     """Some outcomes have not arrived in time; `known` has those that have."""
 
     def __init__(self, message: str, known: Mapping[Receipt, Outcome]) -> None:
         """Store the message and the outcomes that have arrived."""
         super().__init__(message)
         self.known = dict(known)
+
+
+# The released names.
+Away = Unavailable
+Late = Timeout

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 
-from mnemolog.producers.errors import Away, Invalid
+from mnemolog.producers.errors import Invalid, Unavailable
 from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Receipt
 from mnemolog.producers.transport import Transport
@@ -29,7 +29,7 @@ class PerProcess:
         self._closed = False
 
     def send(self, prepared: PreparedCommand, /) -> Receipt:
-        """Start sending a command. Raises Away if a forked process cannot connect."""
+        """Start sending a command. Raises Unavailable if a forked process cannot connect."""
         return self._connect_once().send(prepared)
 
     def flush(self) -> Sequence[Receipt]:
@@ -55,7 +55,7 @@ class PerProcess:
         if pid not in self._by_pid:
             if self._closed:
                 message = "this publisher has been closed"
-                raise Away(message)
+                raise Unavailable(message)
             # No lock, as a fork could inherit it while held. If two threads connect at once, the loser closes its
             # transport.
             transport = self._connect()

@@ -14,7 +14,7 @@ from typing import Any
 from kafka import KafkaProducer
 from kafka.errors import KafkaError, KafkaTimeoutError, SaslAuthenticationFailedError, UnsupportedSaslMechanismError
 
-from mnemolog.producers.errors import Away, NotAllowed, PublishError
+from mnemolog.producers.errors import NotAllowed, PublishError, Unavailable
 
 _LOGGER = logging.getLogger("kafka.net.manager")
 _LOGIN_ERRORS = (SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
@@ -65,7 +65,7 @@ class Connections:
 def opening(servers: str) -> Iterator[Connections]:
     """Open a client within the `with` block, with these connections.
 
-    Raises NotAllowed if the login is refused, otherwise Away with the reason.
+    Raises NotAllowed if the login is refused, otherwise Unavailable with the reason.
     """
     handler = _LastErrorHandler()
     connections = Connections()
@@ -88,9 +88,9 @@ def _explain_error(servers: str, error: KafkaError, logged_error: BaseException 
             f"Kafka at {servers} refuses this login: {reason}; check sasl_mechanism, sasl_plain_username and the"
             " password"
         )
-    return Away(
-        f"Kafka at {servers} does not answer: {reason}; look whether it runs, is reached from here, and wants TLS or a"
-        " login"
+    return Unavailable(
+        f"Kafka at {servers} does not answer: {reason}. Check that it is running, that this machine can reach it, and"
+        " whether it requires TLS or a login"
     )
 
 

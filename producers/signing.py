@@ -20,7 +20,7 @@ from mnemolog.domain.integrity.signatures import SigningKey, instant, read_grant
 from mnemolog.domain.text_files import json_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.producers.errors import Away, Invalid, NotAllowed
+from mnemolog.producers.errors import Invalid, NotAllowed, Unavailable
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
 
 _RETRY_MICROSECONDS = 60 * SECOND
@@ -48,7 +48,7 @@ class KeyFile:
             raise Invalid(message) from None
         except (KeyError, ValueError, TypeError) as error:
             reason = f"it has no {error.args[0]}" if isinstance(error, KeyError) else "its key is not 32 bytes in hex"
-            message = f"this is no key file as `mnemolog keys create --json` prints it: {reason}"
+            message = f"this is not a key file from `mnemolog keys create --json`: {reason}"
             raise Invalid(message) from None
 
         self.document = fields
@@ -76,7 +76,7 @@ class Signer:
         self._clock = clock or _read_clock
         self._lock = threading.Lock()
         self._renewing: threading.Thread | None = None
-        self._renewal_failure: object = "the key file names no server to renew it at; `mnemolog keys renew` does"
+        self._renewal_failure: object = "the key file names no server that could renew it; run `mnemolog keys renew`"
         self._expires_at = self._renew_at = self._last_attempt_at = 0
         self._accept_grant(key.grant)
 
@@ -133,7 +133,10 @@ class Signer:
             message = f"the grant of the key {file.id} cannot be read; renew it with `mnemolog keys renew`"
             raise Invalid(message)
         if (grant.tenant, grant.actor, grant.key) != (file.tenant, file.actor, file.key.public):
-            message = f"the grant of the key {file.id} is of another key, tenant or actor than the key file says"
+            message = (
+                f"the grant of the key {file.id} does not match the key file's key, tenant or actor; renew it with"
+                " `mnemolog keys renew`"
+            )
             raise Invalid(message)
 
         now = self._clock()
@@ -152,7 +155,7 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
 
 
 def renewed(key: KeyFile, url: str = "") -> str:
-    """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Away, Invalid."""
+    """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Unavailable, Invalid."""
     server = ServerConnection(url or key.url, Credentials())
     timestamp = to_text(_read_clock())
     request = {
@@ -166,8 +169,8 @@ def renewed(key: KeyFile, url: str = "") -> str:
     except RequestRefused as refusal:
         raise refusal.reason from None
     except (KeyError, TypeError):
-        message = f"{url or key.url} does not answer as a mnemolog server does"
-        raise Away(message) from None
+        message = f"{url or key.url} does not respond like a mnemolog server; check the URL"
+        raise Unavailable(message) from None
     finally:
         server.close()
 

@@ -15,7 +15,7 @@ class Transport(Protocol):
     def send(self, prepared: PreparedCommand, /) -> Receipt:
         """Start sending a command, without waiting for the answer. Blocks while too many are in transit.
 
-        Raises TooLarge, Invalid or Away. Later errors are raised by the receipt and by `flush`.
+        Raises TooLarge, Invalid or Unavailable. Later errors are raised by the receipt and by `flush`.
         """
         ...
 

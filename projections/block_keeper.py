@@ -87,7 +87,11 @@ class BlockKeeper:
                 return
             is_made = await self._make_block(partition, *queue_head)
         except Exception as error:  # noqa: BLE001 -- a damaged row can cause any error, whose text may quote it
-            _log.warning("partition %d: a block of the search index is not made: %s", partition, _describe(error))
+            _log.warning(
+                "partition %d: could not build a block of the search index, so searches may be slower: %s",
+                partition,
+                _describe(error),
+            )
             is_made = False
 
         end_time = time.monotonic()

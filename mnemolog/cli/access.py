@@ -52,7 +52,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     except ServiceError as error:
         if not error.fields:
             raise
-        message = f"this cannot be: {_describe_mistakes(error)}"
+        message = f"invalid arguments: {_describe_mistakes(error)}"
         raise BadConfiguration(message) from None
     except UnicodeEncodeError:
         message = "a name on the command line is not UTF-8"
@@ -155,7 +155,7 @@ def _compute_expiry(text: str | None) -> int | None:
     days = int(text[:-1]) if text[:-1].isdecimal() and text[-1] == "d" else None
     expiry = instant("--expires", text, until=True) if days is None else now + days * DAY
     if expiry <= now:
-        message = "--expires must be a number of days such as 90d, or a time to come such as 2027-06-30T00:00:00Z"
+        message = "--expires must be a number of days such as 90d, or a future time such as 2027-06-30T00:00:00Z"
         raise BadConfiguration(message)
     return expiry
 

@@ -122,7 +122,7 @@ def _count_tenant(erasure: Erasure) -> dict[str, int]:
     counts = {"owners": erasure.owners, "spaces": erasure.spaces}
     counts |= {"usage records": erasure.usage_logs, "hidden before": erasure.hidden_before}
     if erasure.done and not any(counts.values()):
-        raise ServiceError(Reason.NOT_FOUND, "there is nothing of this tenant")
+        raise ServiceError(Reason.NOT_FOUND, "this tenant has no data; check --tenant")
     return counts
 
 

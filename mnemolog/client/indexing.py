@@ -36,7 +36,9 @@ class IndexWait:
         if (state["total"], state["missing"]) != (self.total, self._missing):
             self._deadline = time.monotonic() + self._patience
         elif time.monotonic() >= self._deadline:
-            message = f"{self._missing:,} texts are not indexed, and none was for {self._patience:g} seconds"
+            message = (
+                f"{self._missing:,} texts are not indexed, and indexing made no progress for {self._patience:g} seconds"
+            )
             raise Unavailable(message)
         self.total, self._missing = state["total"], state["missing"]
         if self._on_progress is not None:

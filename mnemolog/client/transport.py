@@ -97,7 +97,7 @@ def open_transport(
         where = variables.url if where is None else where
         token = variables.token if token is None else token
     if not where:
-        message = 'say where the memory is: a folder, Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
+        message = 'no memory was named. Pass a folder, as in Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
         raise Invalid(message)
     _require_place(where)
     place = os.fspath(where)
@@ -204,5 +204,5 @@ class FolderTransport:
 def _require_place(where: object) -> None:
     """Raise Invalid unless `where` is a string or a path."""
     if not isinstance(where, str | os.PathLike):
-        message = f"a {type(where).__name__} is no folder or URL"
+        message = f"a {type(where).__name__} is not a folder or a URL"
         raise Invalid(message)

@@ -171,5 +171,10 @@ def _decode_outcomes(records: Sequence[Any]) -> Sequence[PartitionOutcome]:
         try:
             outcomes.append(PartitionOutcome(record.partition, decode_outcome(outcome_of(record)[1])))
         except (ValueError, KeyError, TypeError):
-            _log.warning("passed over %s@%d@%d, which is no outcome", OUTCOMES, record.partition, record.offset)
+            _log.warning(
+                "skipped %s@%d@%d, because it is not an outcome; check who else writes to that topic",
+                OUTCOMES,
+                record.partition,
+                record.offset,
+            )
     return outcomes

@@ -107,7 +107,10 @@ class _App(Starlette):
                 await _answer_framework_error(scope["path"], error)(scope, receive, send)
             except asyncio.CancelledError:
                 if scope["type"] == "http" and _ANSWERED not in scope:  # Clients would not retry the server's own 500.
-                    detail = "the server stops, and a write may be stored; repeat it with the same Idempotency-Key"
+                    detail = (
+                        "the server is shutting down, and the write may have been stored; retry it with the same"
+                        " Idempotency-Key"
+                    )
                     await render_error(ServiceError(Failure.LATE, detail), scope["path"], {})(scope, receive, send)
                 raise
             except Exception as error:

@@ -106,7 +106,7 @@ async def metrics(call: Call) -> Response:
     elif not has_metrics_token(settings.metrics_token, call.request.headers.get("authorization", "")):
         detail = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names"
         if not settings.metrics_token:
-            detail = "the figures are of all tenants, and closed until MNEMOLOG_METRICS_TOKEN names a token for them"
+            detail = "the metrics cover all tenants, so they are disabled until MNEMOLOG_METRICS_TOKEN is set"
         raise Problem(Failure.UNAUTHENTICATED, detail, headers={"www-authenticate": "Bearer"})
     if call.gateway.metrics is None:
         raise Problem(Failure.AWAY, "this server keeps no figures")

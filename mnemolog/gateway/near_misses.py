@@ -46,7 +46,7 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
     exempt_prefixes = ("_", "$") if "$filter" in known_names else ("_",)  # OData's parser checks its options
     unknown = [name for name in query if name not in known_names and not name.startswith(exempt_prefixes)]
     if len(unknown) > _MAX_UNKNOWN:
-        detail = f"the query has more than {_MAX_UNKNOWN} parameters that mean nothing here"
+        detail = f"the query has more than {_MAX_UNKNOWN} unknown parameters"
         raise invalid(detail, "query")
     if operation.effect == "write":
         refuse_trial({name: query[name][-1] for name in unknown}, known_names, "query")

@@ -55,7 +55,7 @@ def add_hook_options(parser: argparse.ArgumentParser) -> None:
 
 def _parse_count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
-        message = "must be a whole number from 1 on"
+        message = "must be a whole number, 1 or more"
         raise argparse.ArgumentTypeError(message)
     return int(text)
 
@@ -138,7 +138,9 @@ def _read_event() -> dict[str, Any]:
         event = json.loads(sys.stdin.buffer.read().decode(errors="replace"))
         if isinstance(event, dict) and all(isinstance(event.get(name), str) for name in _REQUIRED_FIELDS):
             return event
-    message = "standard input is no event of Claude Code or Codex: JSON with hook_event_name and session_id"
+    message = (
+        "standard input is not an event of Claude Code or Codex; expected JSON with hook_event_name and session_id"
+    )
     raise MnemologError(message)
 
 

@@ -103,10 +103,10 @@ async def _enforce_deadline(deadline: float) -> AsyncIterator[None]:
         async with asyncio.timeout_at(deadline):
             yield
     except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
-        message = f"the model at MNEMOLOG_CHAT_URL is away: {explain_unreachable(error)}"
+        message = f"the model at MNEMOLOG_CHAT_URL is unreachable: {explain_unreachable(error)}"
         raise ModelFailure(message) from None
     except TimeoutError:
-        message = "the model has not finished within the seconds of MNEMOLOG_CHAT_WAIT"
+        message = "the model did not finish within MNEMOLOG_CHAT_WAIT seconds; retry, or raise that setting"
         raise ModelFailure(message) from None
     except httpx2.HTTPError as error:
         message = f"the model's response broke off ({type(error).__name__})"

@@ -253,7 +253,7 @@ class EndpointEmbedder:
     def _wait_out_limit(self, call: _Call) -> _Paused[None]:
         while (seconds := self._limited_until - time.monotonic()) > 0:
             if seconds > call.retry_budget_seconds:
-                message = "the embeddings endpoint limits its requests; try again later"
+                message = "the embeddings endpoint's rate limit is reached; try again later"
                 raise Unready(message)
             time.sleep(min(seconds, _STEP_SECONDS))
             call.retry_budget_seconds -= min(seconds, _STEP_SECONDS)

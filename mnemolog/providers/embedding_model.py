@@ -230,7 +230,7 @@ class LazyIndex:
                 self.trouble = ""
             except Unready as error:
                 if self.trouble != str(error):
-                    _log.warning("search waits: %s", error)
+                    _log.warning("search is not ready yet: %s", error)
                 self.trouble = str(error)
                 time.sleep(delay)
                 delay = min(2 * delay, _MAX_BACKOFF_SECONDS)

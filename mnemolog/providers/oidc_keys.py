@@ -116,7 +116,7 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey
         algorithms = frozenset(name for name in ALGORITHMS[jwk["kty"]] if jwk.get("alg") in (None, name))
         keys[key.key_id] = IssuerKey(key.key, algorithms)
     if not keys:
-        message = "what the issuer answered holds no public key that checks signatures"
+        message = "the issuer's key set has no public key for checking signatures"
         raise ValueError(message)
     if len(keys) == 1:
         keys[None] = next(iter(keys.values()))

@@ -136,7 +136,7 @@ async def fetch_json(
                 raise OSError(message)
             document = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
     except TimeoutError:
-        message = f"{url}: the issuer's answer does not come to an end"
+        message = f"{url}: the issuer's response is too long or too slow"
         raise TimeoutError(message) from None
     except httpx2.HTTPError as error:
         message = f"{url}: {error!r}"
@@ -145,6 +145,6 @@ async def fetch_json(
         message = f"{url}: {error}"
         raise ValueError(message) from None
     if not isinstance(document, dict):
-        message = f"{url}: the issuer answered no JSON object"
+        message = f"{url}: the issuer's response is not a JSON object"
         raise ValueError(message)  # noqa: TRY004 -- the value comes from the network, so no TypeError
     return document

@@ -55,7 +55,7 @@ class Signatory:
     def ready(self) -> None:
         """Raise BadConfiguration if commands must be signed and this process has no authority key."""
         if self._rules.signers and self._authority is None:
-            message = f"MNEMOLOG_SIGNED_TENANTS wants commands signed, those of this process too: {NO_AUTHORITY}"
+            message = f"MNEMOLOG_SIGNED_TENANTS requires signed commands, also from this process: {NO_AUTHORITY}"
             raise BadConfiguration(message)
 
     @property

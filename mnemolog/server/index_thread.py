@@ -55,7 +55,7 @@ async def _do_nothing(log: Log, store: Store, partition: int) -> None:
 def _report_waiting(condition: PartitionHealth, error: MnemologError) -> None:
     """Show the error in the health check, and log it once instead of at every retry."""
     if condition.waiting != str(error):
-        _log.warning("indexing of partition %d waits: %s", condition.partition, error)
+        _log.warning("indexing of partition %d is paused, and will be retried: %s", condition.partition, error)
     condition.report_blocked(str(error))
 
 

@@ -111,5 +111,5 @@ async def _repeat(
         try:
             await job(share())
         except (MnemologError, OSError) as error:
-            _log.warning("extraction waits: %s", error)
+            _log.warning("extraction is paused, and will be retried: %s", error)
         await asyncio.sleep(pause)

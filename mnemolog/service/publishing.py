@@ -48,11 +48,11 @@ class Publishing(UseCases):
         try:
             results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
         except WriteRefused as error:
-            raise ServiceError(Failure.AWAY, f"no command was taken: {error}", retry_after=error.retry_after) from None
+            raise ServiceError(Failure.AWAY, f"no command was stored: {error}", retry_after=error.retry_after) from None
         except Unavailable:
             detail = (
-                f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether"
-                " all were taken; send the same request again, with the same ids, which is safe"
+                f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known"
+                " whether all were stored; send the same request again, with the same ids, which is safe"
             )
             raise ServiceError(Failure.LATE, detail) from None
         return list(zip(envelopes, results, strict=True))

@@ -55,11 +55,11 @@ def explain_error(error: Exception, operation: str, command_id: str | None = Non
         logger.error(
             "%s in %s:\n%s", type(error).__name__, operation, "".join(traceback.format_tb(error.__traceback__))
         )
-        return ServiceError(Failure.BROKEN, "something went wrong on the server; its log names the place")
+        return ServiceError(Failure.BROKEN, "an internal error occurred; the server's log has the details")
     logger.warning("%s cannot be answered now: %s", operation, error)
     if command_id is None and isinstance(error, Damaged):
         return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # too long for clients to wait and retry
     if command_id is None:
         return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
-    detail = f"command {command_id} was accepted, but reads cannot show it now; do not repeat it, read again shortly"
+    detail = f"command {command_id} was accepted, but cannot be read yet; do not retry it, read again shortly"
     return ServiceError(Failure.LATE, detail)

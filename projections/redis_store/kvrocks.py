@@ -51,7 +51,7 @@ async def require_safe_settings(link: Link) -> None:
         raise Unavailable(message)
 
     if link.database:
-        message = "Kvrocks has only one database, which deployments would share unawares: end MNEMOLOG_REDIS with /0"
+        message = "Kvrocks has only one database, which deployments would share by accident: end MNEMOLOG_REDIS with /0"
         raise Unavailable(message)
 
     settings = await _read_settings(link, *REQUIRED_SETTINGS)

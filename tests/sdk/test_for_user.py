@@ -79,7 +79,7 @@ def test_an_older_server_refuses_views_and_erases_only_a_conversations_own_messa
     for talk in (second, memory.conversation("empty", user=kept.user)):
         with pytest.raises(NotFound):
             talk.delete_message(kept.id)
-    with pytest.raises(Invalid, match="say whose"):
+    with pytest.raises(Invalid, match="user: is required"):
         memory.conversation("chat").delete_message(kept.id)
     second.delete_message(erased.id)
     assert (first.messages(), second.messages()) == ([kept], [])

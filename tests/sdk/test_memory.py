@@ -74,7 +74,7 @@ def test_a_persons_token_names_its_user(small_server: Server, tenant: str) -> No
         talk.delete()
     with Memory(small_server.url, token=program_of(small_server, tenant)) as memory:
         for ask in (lambda: memory.add("x"), lambda: memory.search("x"), memory.conversations):
-            with pytest.raises(Invalid, match="say whose it is"):
+            with pytest.raises(Invalid, match="user: is required"):
                 ask()
 
 

@@ -234,7 +234,7 @@ def test_a_conversation_erases_only_its_own_messages(memory, ann, bob):
             conversation.delete_message(message.id)
         refusals.add(str(refusal.value))
     assert len(refusals) == 1
-    with pytest.raises(Invalid, match="say whose"):
+    with pytest.raises(Invalid, match="user: is required"):
         memory.conversation("chat").delete_message(ann.answer.id)
     request = requests.delete_message_in("chat", {"user": ann.user}, ann.answer.id)
     assert [memory.send(request) for _ in "ab"] == [None, None]  # A request without an answer is repeated.

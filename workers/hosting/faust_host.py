@@ -87,8 +87,8 @@ class _ExitWatchdog:
 
     def _end_process(self) -> None:
         for task in asyncio.all_tasks(self._loop):
-            _log.critical("this task does not end: %r", task)
-        _log.critical("the process did not stop within %g s and is ended now", self._seconds)
+            _log.critical("this task did not stop: %r", task)
+        _log.critical("the process did not stop within %g s, and is being killed", self._seconds)
         os._exit(1)
 
 
@@ -110,7 +110,7 @@ class _HostedService(Service):
         except asyncio.CancelledError:
             raise
         except Exception:
-            _log.exception("%s failed; the process ends", type(self._hosted).__name__)
+            _log.exception("%s failed, so the process exits", type(self._hosted).__name__)
             self._watchdog.begin()
             raise
 

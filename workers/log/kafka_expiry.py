@@ -31,7 +31,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
             ends |= {tp: first.offset for tp, first in later.items() if first is not None}
     except KafkaError as error:
-        message = f"{cluster.topic(topic)} cannot be asked for its offsets: {error!r}"
+        message = f"{cluster.topic(topic)} did not return its offsets: {error!r}"
         raise Unavailable(message) from error
     finally:
         await close_quietly(consumer.stop)

@@ -42,7 +42,7 @@ def _require_one_subject(options: argparse.Namespace) -> None:
     owner = (options.tenant, options.agent, options.invoker)
     names_owner = options.agent is not None or options.invoker is not None
     if sum([options.stream is not None, names_owner, options.command is not None]) != 1:
-        message = "name one thing: a stream or an id, --command, or --user with --agent"
+        message = "name exactly one of these: a stream or an id, --command, or --user with --agent"
         raise BadConfiguration(message)
     if names_owner and None in owner:
         message = "name both --user and --agent (most data has --agent assistant), and --tenant if there are several"

@@ -161,7 +161,7 @@ def _open_archive(source: Path | Callable[[], _InnerArchive], label: str) -> zip
     except (*_READ_ERRORS, ValueError) as error:
         if isinstance(error, OSError) and error.filename:
             raise
-        message = f"{label} is no complete zip archive ({error}); download it again"
+        message = f"{label} is not a complete zip archive ({error}); download it again"
         raise Malformed(message) from error
 
 

@@ -56,5 +56,5 @@ class IdleLearningRequest(threading.Thread):
                 self._find_holder()
 
     def _wait_before_retry(self, reason: object) -> None:
-        _log.warning("learning from idle conversations waits: %s", reason)
+        _log.warning("learning from idle conversations is paused, and will be retried: %s", reason)
         self._stopping.wait(_RETRY_SECONDS)

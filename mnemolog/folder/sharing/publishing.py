@@ -11,7 +11,7 @@ from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.folder.sharing.command_guest import CommandGuest
-from mnemolog.producers import Away, Receipt
+from mnemolog.producers import Receipt, errors
 from mnemolog.producers.over_kafka import Signs
 from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
 from mnemolog.producers.receipt import Placed
@@ -75,14 +75,14 @@ class FolderPublishing:
         return receipt
 
     def flush(self) -> Sequence[Receipt]:
-        """Send the batch and wait for its outcomes. Return an empty list, as no command is dropped. Raises Away."""
+        """Send the batch and wait for its outcomes. Return an empty list: none is dropped. Raises Unavailable."""
         batch = self._batch
         self._batch = []
         self._batch_bytes = 0
         try:
             outcomes = self._guest.append([queued.record for queued, _ in batch]) if batch else []
         except Unavailable as error:
-            raise Away(str(error)) from error
+            raise errors.Unavailable(str(error)) from error
         for (queued, receipt), outcome in zip(batch, outcomes, strict=True):
             queued.offset = -1 if outcome.source is None else outcome.source.offset
             receipt.tell(outcome)

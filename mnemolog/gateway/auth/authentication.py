@@ -41,13 +41,14 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
     labels = labels_of(host)
     if not any_host and (labels is None or (len(labels) > 1 and labels[-1] not in _RESERVED_DOMAINS)):
         detail = (
-            "without authentication this server is asked by an IP address, by a name without dots such as localhost,"
-            " or by one that ends with .localhost, .local or .internal: any other might be a web page's"
+            "without authentication, this server accepts only an IP address, a host name without dots such as"
+            " localhost, or one that ends with .localhost, .local or .internal. Use one of these, or turn"
+            " authentication on"
         )
         raise Problem(Failure.FORBIDDEN, detail)
     origin = request.headers.get("origin")
     if origin is not None and origin.partition("://")[2].lower() != host.lower():
-        detail = "without authentication this server takes no requests from the web pages of others"
+        detail = "without authentication this server rejects requests from other sites' web pages"
         raise Problem(Failure.FORBIDDEN, detail)
 
 

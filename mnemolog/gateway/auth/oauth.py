@@ -77,7 +77,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         call.services.logins.record_use(tenant, f"client/{client['id']}")
         return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
     call.gateway.refusals.record_refusal(call.request)
-    return _refuse("invalid_client", "the client is not known, or its secret is another one", 401)
+    return _refuse("invalid_client", "the client is unknown, or its secret is wrong", 401)
 
 
 def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator[ClientCredentials]:

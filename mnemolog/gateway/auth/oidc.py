@@ -133,7 +133,7 @@ async def verify_token(
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
     if key is None:
-        return Invalid(f"the issuer does not show its key {_shorten_for_log(identifier)}, or not any more")
+        return Invalid(f"the issuer does not publish its key {_shorten_for_log(identifier)}, or not any more")
     if not isinstance(algorithm := header.get("alg"), str) or algorithm not in key.algorithms:
         return Invalid(
             f"it is signed with {_shorten_for_log(algorithm)}, and its key is for {', '.join(sorted(key.algorithms))}"

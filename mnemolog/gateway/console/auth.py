@@ -126,7 +126,7 @@ class ConsoleAuth:
         body = await parsing.parse_body(call, _MAX_BODY_BYTES)
         credentials = {name: body.get(name) for name in _CREDENTIAL_FIELDS}
         if any(not isinstance(value, str) for value in credentials.values() if value is not None):
-            message = "once, token, client, secret, code, state and issuer are texts"
+            message = "once, token, client, secret, code, state and issuer must be strings"
             raise invalid(message, "body")
         claims = await self._make_claims(call.request, cast("dict[str, str | None]", credentials))
         if claims is None or await self._find_principal(claims) is None:
@@ -257,7 +257,7 @@ def _refuse_others(request: Request) -> None:
     else:  # browsers always send an origin with writes, and with other pages' requests that have custom headers
         is_same_origin = request.method in _SAFE_METHODS
     if not is_same_origin or request.headers.get("x-console") != "1":
-        detail = "only the console's own page asks here; programs use the same routes without /console/api"
+        detail = "only the console's own page may call this route; programs use the same routes without /console/api"
         raise Problem(Failure.FORBIDDEN, detail)
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if media_type not in {"", "application/json"}:

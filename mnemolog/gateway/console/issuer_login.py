@@ -97,7 +97,7 @@ class IssuerLogin:
         issuer, provider = self._require_issuer()
         page_match = _PAGE.fullmatch(page) if isinstance(page, str) else None
         if page_match is None or origin not in {None, page_match["origin"]}:
-            message = "page is the URL of this console"
+            message = "page must be the URL of this console"
             raise invalid(message, "body")
         state = self._gateway.entropy(16).hex()
         try:

@@ -67,7 +67,7 @@ async def update_batch(call: Call) -> Response:
     sequence_ids: set[int] = set()
     for index, change in enumerate(changes):
         if change.sequence_id in sequence_ids:
-            message = "stands twice in this batch; an event can be changed once"
+            message = "appears twice in this batch; an event can be changed once"
             raise invalid(message, "body", "events", index, "sequenceId")
         sequence_ids.add(change.sequence_id)
         if change.created_at is not None:

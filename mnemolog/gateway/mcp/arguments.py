@@ -37,7 +37,7 @@ class CarefulServer(MCPServer[Any]):
         if tool and tool.annotations and not tool.annotations.read_only_hint:
             for argument in unknown:
                 if guess_name(argument, _PRECAUTIONS) and arguments.get(argument) not in (False, "false"):
-                    message = f"nothing was done: {name} has no argument `{argument}`, and cannot be tried out"
+                    message = f"nothing was done: {name} has no argument `{argument}`, and has no dry run"
                     raise ToolError(message)
         result = await super().call_tool(name, arguments, context)
         if unknown and isinstance(result, CallToolResult) and result.structured_content is not None:

@@ -106,7 +106,7 @@ async def _stream_events(item: FeedItem, feed: AsyncGenerator[FeedItem, None]) -
                     yield event
                 item = await anext(feed)
         except Unavailable as error:
-            logger.warning("a feed of changes ends, to be asked for again: %s", error)
+            logger.warning("a change feed was closed, so its client must reconnect: %s", error)
 
 
 STREAMS: Mapping[str, Callable[[Call, str, Mapping[str, Any]], Awaitable[Response]]] = {

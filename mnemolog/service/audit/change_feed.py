@@ -113,7 +113,9 @@ class LogChanges:
         async with self._open_log() as log:
             for partition, place in enumerate(places):
                 if place > await log.end(partition):
-                    message = "this cursor lies behind the end of the log: it is of another one; begin without it"
+                    message = (
+                        "this cursor is past the end of the log, so it comes from another log; start again without it"
+                    )
                     raise InvalidQuestion(message)
             while True:
                 idle = True

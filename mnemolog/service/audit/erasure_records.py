@@ -88,7 +88,7 @@ class ErasureRecords:
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
     if (match := _CURSOR.fullmatch(cursor)) is None:
-        message = "a cursor must be one that an earlier answer named"
+        message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)
     return int(match[1]), keys.erasure(tenant, match[2])
 

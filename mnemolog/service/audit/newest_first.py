@@ -47,7 +47,7 @@ def places_of(text: str, partitions: int) -> list[int]:
         return [0] * partitions
     places = [int(reader) for reader in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
-        message = "a cursor must be one that an earlier answer named"
+        message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)
     return places
 

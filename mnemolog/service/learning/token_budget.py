@@ -66,7 +66,9 @@ class TokenBudget:
             spent = "this user's share of today's"
         else:
             return
-        detail = f"learning has spent {spent} {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
+        detail = (
+            f"learning has spent {spent} {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); it continues after 00:00 UTC"
+        )
         raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 
     @asynccontextmanager

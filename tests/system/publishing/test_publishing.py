@@ -158,7 +158,7 @@ def test_waiting_for_an_outcome_without_a_sequencer_raises_late(cluster: Cluster
     with publisher(cluster) as agent:
         receipt = agent.add_memory(agent="a", invoker="i", content="x")
         assert receipt.offset == 0
-        with pytest.raises(Late, match=r"whether .* a sequencer runs"):
+        with pytest.raises(Late, match=r"check that .* a sequencer (is|are) running"):
             agent.outcome(receipt, 0.5)
 
 
@@ -210,7 +210,7 @@ def test_a_publisher_recovers_after_a_delivery_timeout(broker: Broker) -> None:
         older = agent.add_memory(agent="a", invoker="i", content="sent, and not answered")
         assert not older.answer.settled(3)
         newer = agent.add_memory(agent="a", invoker="i", content="not even sent")
-        with pytest.raises(Away, match="again under the same key is safe"):
+        with pytest.raises(Away, match="safe to publish it again with the same key"):
             newer.placed()
         with pytest.raises(NotPublished) as error:
             agent.flush()

@@ -194,7 +194,7 @@ def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Dep
         for on in (0, 1):
             refused = deployment.search("away", "before", on=on)
             assert refused.status_code == 503
-            assert "the search index is away" in refused.text
+            assert "the search index is unavailable" in refused.text
             ready = httpx.get(f"{deployment.gateways[on].url}/health/ready", trust_env=False)
             assert ready.status_code == 200, ready.text
     finally:

@@ -112,5 +112,5 @@ def test_a_service_that_ignores_the_stop_is_abandoned_after_the_timeout(tmp_path
         process.send_signal(signal.SIGTERM)
     code, _, logged = ended(process)
     assert code == 1
-    assert "this task does not end" in logged
-    assert "did not stop within 2 s and is ended now" in logged
+    assert "this task did not stop" in logged
+    assert "did not stop within 2 s, and is being killed" in logged

@@ -159,7 +159,7 @@ def test_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_pat
     run("backup", str(backup))
     assert "--force" in run("restore", str(backup), where=new).err
     own = str(backup / "erasures.jsonl")
-    assert "knows nothing of what was erased since" in run("restore", str(backup), "--erasures", own, where=new).err
+    assert "lacks what was erased since" in run("restore", str(backup), "--erasures", own, where=new).err
     short, foreign = tmp_path / "short", tmp_path / "foreign"
     short.write_bytes(b"".join((backup / "erasures.jsonl").read_bytes().splitlines(keepends=True)[:-1]))
     assert "cut short" in run("restore", str(backup), "--erasures", str(short), where=new).err
@@ -178,7 +178,7 @@ def test_a_backup_is_checked_and_replaces_nothing(run: Run, data: Path, tmp_path
     backup, new = tmp_path / "backup", tmp_path / "new"
     assert run("backup", str(backup), where=tmp_path / "nothing").code == 1
     assert run("backup", str(backup)).code == 0
-    assert "there already" in run("backup", str(backup)).err
+    assert "already exists" in run("backup", str(backup)).err
     assert "not empty" in run("restore", str(backup), "--force").err
     database = backup / "mnemolog.db"
     whole = database.read_bytes()

@@ -137,9 +137,9 @@ def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) 
     ("arguments", "says"),
     [
         (["publish", "none.jsonl", "--tenant", "acme"], "none.jsonl cannot be read"),
-        (["publish", "-"], "--tenant must say whose"),
+        (["publish", "-"], "--tenant is required"),
         (["publish", "-", "--to", "http://127.0.0.1:1", "--credentials", "none.json"], "is not what `clients`"),
-        (["publish", "-", "--tenant", "acme", "--from", "0"], "must be a whole number from 1 on"),
+        (["publish", "-", "--tenant", "acme", "--from", "0"], "must be a whole number, 1 or more"),
     ],
 )
 def test_a_wrong_command_line_exits_with_2(arguments: list[str], says: str, run: Run) -> None:
@@ -163,7 +163,7 @@ def test_an_unreachable_server_fails_at_once(run: Run, tmp_path: Path) -> None:
     said = run("publish", str(lines(tmp_path / "in.jsonl", memory())), "--to", "http://127.0.0.1:1")
     assert said.code == 1
     assert "http://127.0.0.1:1 does not answer" in said.err
-    assert "look whether it runs" in said.err
+    assert "Check that the server is running" in said.err
 
 
 def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:

@@ -96,7 +96,7 @@ def test_guarantee_7_a_tenant_is_erased_from_every_file(filled: Path, run: Run) 
 
 def test_a_tenant_that_has_nothing_is_refused(filled: Path, run: Run) -> None:
     """A mistyped name, or one whose data has gone already, is told as an owner's is: nothing was erased."""
-    assert run("erase", "tenant", "acm") == (1, "", "mnemolog: there is nothing of this tenant\n")
+    assert run("erase", "tenant", "acm") == (1, "", "mnemolog: this tenant has no data; check --tenant\n")
     assert run("erase", "tenant", "acme").code == 0
     assert run("erase", "tenant", "acme").code == 1
 

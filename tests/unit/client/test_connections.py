@@ -95,7 +95,7 @@ def test_a_function_gives_each_request_its_token() -> None:
         asyncio.run(listed(url))
         with Memory(url, token=lambda: next(tokens)) as memory:
             memory.list()
-            with pytest.raises(Invalid, match="no token has"):
+            with pytest.raises(Invalid, match="invalid character"):
                 memory.list()
             with pytest.raises(StopIteration):
                 memory.list()

@@ -54,7 +54,7 @@ def test_a_body_with_a_declared_or_evident_encoding_is_decoded(raw: bytes, heade
 @pytest.mark.parametrize(
     ("raw", "headers", "status", "says"),
     [
-        (b"x", {"content_encoding": "br"}, 415, "Content-Encoding 'br' is not taken here; send gzip"),
+        (b"x", {"content_encoding": "br"}, 415, "Content-Encoding 'br' is not supported; send gzip"),
         (TEXT.encode(), {"content_encoding": "gzip"}, 400, "the body is not gzip"),
         (zipped(TEXT.encode())[:-9], {"content_encoding": "gzip"}, 400, "the body is not gzip"),
         (b"", {"content_encoding": "gzip"}, 400, "the body is not gzip"),

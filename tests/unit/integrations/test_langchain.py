@@ -140,7 +140,7 @@ def test_an_agent_recalls_through_the_programs_open_memory(memory):
 
 
 def test_a_memory_argument_of_another_type_is_rejected():
-    with pytest.raises(Invalid, match="a dict is no folder or URL"):
+    with pytest.raises(Invalid, match="a dict is not a folder or a URL"):
         MnemologMiddleware({"path": "./memory"}, user="ann")
 
 

@@ -38,7 +38,7 @@ def test_a_refused_login_is_reported_despite_later_connection_errors() -> None:
 
 def test_a_connection_error_is_reported_and_the_log_handler_is_removed() -> None:
     """With what to look at; without any reason, the client's own error."""
-    with pytest.raises(Away, match=r"does not answer: .*certificate verify failed.*wants TLS or a login"):
+    with pytest.raises(Away, match=r"does not answer: .*certificate verify failed.*requires TLS or a login"):
         fails(KafkaConnectionError("certificate verify failed"))
     with pytest.raises(Away, match="Unable to bootstrap"):
         fails()

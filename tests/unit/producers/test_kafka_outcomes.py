@@ -64,7 +64,7 @@ def test_losing_kafka_while_reading_outcomes_raises_away(monkeypatch: pytest.Mon
     monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Leaving)
     outcomes = kafka_outcomes.KafkaOutcomes("here:9092", "", {})
     assert outcomes.partitions_of("memory.commands") == 1
-    with pytest.raises(Away, match=r"outcomes cannot be read from Kafka at here:9092: .*ask for them again"):
+    with pytest.raises(Away, match=r"outcomes cannot be read from Kafka at here:9092: .*Call `outcomes` again"):
         outcomes.listen([Receipt("id", Taken())], time.monotonic() + 5)
 
 

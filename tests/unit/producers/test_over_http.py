@@ -148,7 +148,7 @@ def test_a_failed_request_is_retried_with_the_same_ids(fake: Fake, monkeypatch: 
 
 def test_an_unreachable_server_raises_at_once() -> None:
     """Before anything is published: retries are for a server that was reached and is down for a while."""
-    with pytest.raises(Away, match=r"http://127.0.0.1:1 does not answer: .*look whether it runs"):
+    with pytest.raises(Away, match=r"http://127.0.0.1:1 does not answer: .*server is running"):
         Publisher("http://127.0.0.1:1")
 
 
@@ -271,7 +271,7 @@ def test_a_foreign_servers_response_fails_the_commands(fake: Fake, answer: Any) 
         under_way(agent)
         lost += [add(agent), add(agent)]
         fake.gate.set()
-        with pytest.raises(NotPublished, match=r"3 commands .* not answered as a mnemolog server does") as error:
+        with pytest.raises(NotPublished, match=r"3 commands .* not that of a mnemolog server") as error:
             agent.flush()
         assert error.value.receipts == tuple(lost)
         assert isinstance(agent.outcome(add(agent)).result, Accepted)

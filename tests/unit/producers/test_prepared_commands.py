@@ -52,7 +52,7 @@ def test_every_command_is_written_as_the_log_reads_it(path: Path) -> None:
 @pytest.mark.parametrize(
     ("document", "says"),
     [
-        ([], "a command is a JSON object"),
+        ([], "a command must be a JSON object"),
         ({"type": "memory.forget.v1"}, "type: names no command"),
         ({"type": ADD, "target": {"agent": "a"}, "parts": [{"content": "x"}]}, "target.invoker: Field required"),
         ({"type": ADD, "target": OWNER, "parts": [{"content": ""}]}, "content: String should have at least 1"),
@@ -80,7 +80,7 @@ def test_an_impossible_id_is_rejected_before_it_is_sent() -> None:
     fine = build_command(kind, {"space": here, "user": "u", "session": here})
     assert slot_for("acme", "id", fine.command) == 7
     for target in ({"space": here, "session": there}, {"space": "x", "session": here}):
-        with pytest.raises(Invalid, match=r"none of mnemolog's"):
+        with pytest.raises(Invalid, match=r"not a mnemolog id"):
             slot_for("acme", "id", build_command(kind, {"user": "u", **target}).command)
 
 

@@ -128,12 +128,12 @@ def test_an_expired_grant_without_a_server_names_the_renew_command() -> None:
 @pytest.mark.parametrize(
     ("fields", "text"),
     [
-        ({"key": "00"}, "no key file"),
-        ({"key": 7}, "no key file"),
+        ({"key": "00"}, "not a key file"),
+        ({"key": 7}, "not a key file"),
         ({"grant": "{}"}, "cannot be read"),
-        ({"key": (b"x" * 32).hex()}, "another key, tenant or actor"),
-        ({"tenant": "other"}, "another key, tenant or actor"),
-        ({"actor": "agent/x"}, "another key, tenant or actor"),
+        ({"key": (b"x" * 32).hex()}, "file's key, tenant or actor"),
+        ({"tenant": "other"}, "file's key, tenant or actor"),
+        ({"actor": "agent/x"}, "file's key, tenant or actor"),
     ],
 )
 def test_a_key_file_that_cannot_sign_is_refused_at_once(fields: dict[str, Any], text: str) -> None:

@@ -176,7 +176,7 @@ async def test_guarantee_5_a_search_waits_for_the_last_change_of_its_own_scope()
     assert await bench.search() == [mine]
     assert set(bench.waits) == {(0, 1)}
     await bench.add(2, indexed=False)
-    with pytest.raises(Unavailable, match="behind this scope's last change"):
+    with pytest.raises(Unavailable, match="not caught up with this user's last change"):
         await bench.search()
 
 
@@ -548,7 +548,7 @@ async def test_a_bulk_writer_does_not_delay_the_indexing_of_others() -> None:
     search = ScopedSearch(plant.store, plant.vectors, Directions(), indexed, wait=0.5)
     found = await search.search(Scope("acme", "bot", "bob"), "45", 0.9, 5)
     assert [hit.memory["id"] for hit in found] == [story.id("memory", 600)]
-    with pytest.raises(Unavailable, match="behind this scope's last change"):
+    with pytest.raises(Unavailable, match="not caught up with this user's last change"):
         await search.search(SCOPE, "45", 0.9, 5)
 
 

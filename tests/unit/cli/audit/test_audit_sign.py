@@ -126,7 +126,7 @@ def test_a_place_gets_every_head_also_those_it_missed(
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
     for _ in range(2):
         said = run("audit", "sign", *signer, *also)
-        assert (said.code, "has not taken a head" in said.err) == (1, True)
+        assert (said.code, "did not accept a signed head" in said.err) == (1, True)
     endpoint.status = 200
     for _ in range(2):
         assert run("audit", "sign", *signer, *also).code == 0

@@ -766,7 +766,7 @@ def test_of_the_privacy_portals_archive_only_the_chats_are_read(read, tmp_path):
         (pack({"conversations.json": " " * 200_000}), "unpacks to more"),
         (bytes(200_000), "unpacks to more"),
         (pack({f"{n}.png": "" for n in range(500)}), "too many files"),
-        (b"no archive", "no complete zip"),
+        (b"no archive", "not a complete zip"),
     ],
     ids=["text", "archive", "directory", "damaged"],
 )

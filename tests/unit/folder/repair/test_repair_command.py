@@ -224,7 +224,7 @@ def test_what_cannot_be_repaired_is_refused_and_leaves_nothing(capsys: pytest.Ca
 
     with Memory("closed"):
         assert "is in use" in refuse("new", "closed")
-    assert "is there already" in refuse("killed", "closed")
+    assert "already exists" in refuse("killed", "closed")
     assert "inside the damaged folder" in refuse("closed/new", "closed")
     assert "there is no mnemolog.db" in refuse("new", "nowhere")
     Path("closed/mnemolog.db").write_bytes(b"noise" * PAGE)

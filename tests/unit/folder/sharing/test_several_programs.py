@@ -102,7 +102,7 @@ def test_a_holder_that_cannot_serve_is_named_and_stays_the_only_writer(folder, s
     holder = start("-c", HOLD)
     with pytest.raises(FolderInUse, match="model hashing, not other"):
         Memory(folder, model="other")
-    with pytest.raises(FolderInUse, match="cannot be alone"):
+    with pytest.raises(FolderInUse, match="cannot have it with exclusive"):
         Memory(folder, exclusive=True)
     with monkeypatch.context() as patch:
         patch.setattr(protocol, "_PROTOCOL", 0)
