@@ -68,7 +68,7 @@ class IdleLearning:
         self, partitions: Iterable[int], cursors: dict[int, Place | None]
     ) -> Owners[WaitingConversation]:
         """Return the next page of each partition's idle conversations, and advance the cursors."""
-        due = {}
+        due: dict[WaitingConversation, tuple[str, str]] = {}
         for partition in partitions:
             waiting, cursors[partition] = await self._provenance.find_waiting(
                 partition, self._clock() - self._idle, cursors.get(partition), self._tags
