@@ -56,7 +56,7 @@ class ErasedPoints:
         except CollectionMissing:
             self._erased_at.clear()
         except Unavailable as error:
-            _log.warning("erased vectors cannot be counted: %s", error)
+            _log.warning("erased vectors cannot be counted; check Qdrant: %s", error)
         return NotPurged(VECTORS, len(self._erased_at), min(self._erased_at.values(), default=None))
 
     async def _read_removals(self, partition: int) -> None:

@@ -90,7 +90,9 @@ class FolderDeployment:
         from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
 
         if self._settings.data.is_dir() and FolderFiles(self._settings.data).is_frozen():
-            message = "the vector index cannot be opened on a full or read-only disk"
+            message = (
+                "the vector index cannot be opened on a full or read-only disk; free some space, or check the mount"
+            )
             raise Unavailable(message)
         if self._settings.data.is_dir():
             FolderFiles(self._settings.data).dismiss_lingering()

@@ -94,7 +94,10 @@ class SentenceTransformerEmbedder:
             self._window = _DEFAULT_WINDOW_TOKENS if self._window > _UNLIMITED_TOKENS else LONGEST_WINDOW
         self._overlap = 0 if self._window is None else min(overlap, self._window // 4)
         if self._window is not None and not self._model.tokenizer.is_fast:
-            message = f"{model} has no fast tokenizer, so long texts cannot be split into windows of tokens"
+            message = (
+                f"{model} has no fast tokenizer, so long texts cannot be split into windows of tokens: choose another"
+                " model"
+            )
             raise ValueError(message)
 
         self._turns = FairLock()

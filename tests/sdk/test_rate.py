@@ -65,4 +65,4 @@ def test_saps_client_raises_429_with_the_retry_delay(slow: Server, tenant: str) 
     finally:
         client.close()
     assert refused.value.status_code == 429
-    assert "come again in" in str(refused.value.response_text)
+    assert "retry in" in str(refused.value.response_text)

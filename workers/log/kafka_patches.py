@@ -41,6 +41,8 @@ def patch_aiokafka() -> None:
 
 def _replace(owner: object, name: str, value: object) -> None:
     if not hasattr(owner, name):
-        message = f"aiokafka has no {name} any more: this version of it is not supported"
+        message = (
+            f"aiokafka has no {name} any more: this version of it is not supported; install the one in constraints.txt"
+        )
         raise MnemologError(message)
     setattr(owner, name, value)

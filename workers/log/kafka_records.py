@@ -77,7 +77,10 @@ def fact_of(record: FetchedRecord) -> FactRecord:
 
 
 def _make_encoding_error(record: FetchedRecord) -> Corrupt:
-    return Corrupt(f"the fact at offset {record.offset} was not written by a sequencer: key or headers are not UTF-8")
+    return Corrupt(
+        f"the fact at offset {record.offset} was not written by a sequencer: key or headers are not UTF-8; check who"
+        " else writes to the fact topic"
+    )
 
 
 def outcome_of(record: FetchedRecord) -> tuple[int, OutcomeRecord]:

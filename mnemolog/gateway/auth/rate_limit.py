@@ -37,7 +37,7 @@ class Limits:
         """Count a request at a time (µs); with `user`, one for that person. Raises Problem if it is over the limit."""
         if seconds := self.throttle_request(tenant, now, user):
             who = "tenant" if user is None else "user or tenant"
-            detail = f"this {who} makes more requests than it may; come again in {seconds} s, nothing has been done"
+            detail = f"this {who} has exceeded the rate limit; retry in {seconds} s. Nothing was done"
             raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
 
     def throttle_request(self, tenant: str, now: int, user: str | None = None) -> int:

@@ -64,7 +64,7 @@ def test_a_request_over_the_limit_is_429_with_retry_after(path: str) -> None:
     assert refused.status_code == 429
     assert refused.headers["retry-after"] == "1"
     assert refused.headers["content-type"] == "application/json"
-    assert "come again in 1 s" in refused.text
+    assert "retry in 1 s" in refused.text
     assert server.send("GET", "/health/live").status_code == 200
     server.now += SECOND
     assert server.send("GET", path, headers=headers).status_code == 200
