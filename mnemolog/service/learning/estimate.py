@@ -9,13 +9,12 @@ from mnemolog.extraction.confirming import IS_WHOLLY_OUTDATED, make_confirmation
 from mnemolog.extraction.model import Prompt
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.reading import make_prompt
+from mnemolog.service.learning.stored_memories import SHORTLIST
 
 _BYTES_PER_TOKEN = 3.5
 _SENTENCES_PER_PIECE = 5
 """The assumed maximum, with at most one per line of the person. The real number is not known beforehand."""
 _SENTENCE_TOKENS = 20
-_RELATED_MEMORIES = 10
-"""How many stored memories are assumed to be related to a sentence."""
 
 
 def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compares: bool) -> int:
@@ -24,7 +23,7 @@ def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compa
     if not sentences:  # the model is not asked
         return 0
     reading = _measure(make_prompt(lines, instructions)) + sentences * _SENTENCE_TOKENS
-    comparing = _measure(make_comparison({})) + sentences * _RELATED_MEMORIES * _SENTENCE_TOKENS
+    comparing = _measure(make_comparison({})) + sentences * SHORTLIST * _SENTENCE_TOKENS
     confirming = sentences * _measure(make_confirmation(IS_WHOLLY_OUTDATED, "", ""))
     return reading + (comparing + confirming) * compares
 
