@@ -295,6 +295,26 @@ def test_a_reported_retraction_becomes_an_erasure(tmp_path, served):
     assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
 
 
+def test_plans_for_retractions_that_were_learned_together_can_all_be_applied(person):
+    say(person, "wish", "Always answer in French.")
+    tell_address(person)
+    retractions = say(person, "3", "Any language is fine.", "OK.", "Please forget my address.").retractions
+    plans = [person.plan_erasure(about=entry.id) for entry in retractions]
+    assert len(plans) == 2
+
+    for plan in plans:
+        plan.apply()
+    assert [word for word in ("Alder", "French") if word in str(person.export())] == []
+
+
+def test_a_request_to_forget_leaves_contexts_when_an_older_chat_is_learned_after_it(person):
+    say(person, "1", "I live at 12 Alder Row.", learn=False)
+    say(person, "2", "Please forget my address, Alder Row.", "Alder Row is gone.")
+    person.conversation("1").learn()
+    assert list_texts(person, retired=True) == [HOME]
+    assert person.context("My address in Alder Row?").text == ""
+
+
 def test_a_forgotten_fact_stays_out_when_a_new_one_comes(person):
     tell_address(person)
     say(person, "3", "Please forget my address.", "Done.", "Now I live at 5 Birch Lane.")
