@@ -20,7 +20,7 @@ _ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\
 """The head is "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
 _BULLETS = ("- ", "* ", "• ")
 _CUT = "…"
-_CODE_END = f"\n{_CUT}\n```"
+_FENCE = "```"
 _READ_CHARACTERS = 100_000
 _LINE_BYTES = 6
 """What the beginning of a line costs in a block, as bytes of text."""
@@ -99,19 +99,40 @@ def _shorten_to_head(part: str) -> str:
 
 
 def _cut_part(part: str, query: str, most_bytes: int) -> str:
-    """Return the passage of prose that fits the query, or the first lines of code in a closed fence."""
+    """Return the passage of prose that fits the query, or such lines of code in a closed fence."""
     if not _CODE.match(part):
         return find_passage(part, query, most_bytes)
 
-    lines = []
-    room = most_bytes - _measure(_CODE_END)
-    for line in part.split("\n"):
-        room -= _measure(line + "\n")
-        if room < 0:
-            break
-        lines.append(line)
-    # Nothing but the fence is left of minified code.
-    return "\n".join(lines) + _CODE_END if len(lines) > 1 else find_passage(part, query, most_bytes)
+    fence, *lines = part.split("\n")
+    if lines and lines[-1].strip() == _FENCE:
+        lines.pop()
+    start, end = _choose_lines(lines, query, most_bytes - _measure("\n".join([fence, _CUT, _CUT, _FENCE])))
+    if start == end:  # No line of minified code fits.
+        return find_passage(part, query, most_bytes)
+    return "\n".join([fence, *[_CUT] * (start > 0), *lines[start:end], *[_CUT] * (end < len(lines)), _FENCE])
+
+
+def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int]:
+    """Return the start and the end of the run of lines that fits the query best, or else of the first run.
+
+    Code begins with imports or a page's head, so its first lines are seldom those that were asked for.
+    """
+    if not lines or room <= 0:
+        return 0, 0
+
+    index = TermIndex()
+    index.add(lines)
+    scores = index.scores(query)
+    gains = np.cumsum([0, *scores])
+    sizes = np.cumsum([0, *(_measure(line + "\n") for line in lines)])
+
+    starts = np.union1d([0], np.flatnonzero(scores))
+    ends = np.searchsorted(sizes, sizes[starts] + room, side="right") - 1
+    best = int(np.argmax(gains[ends] - gains[starts]))
+    start, end = int(starts[best]), int(ends[best])
+    if end == len(lines):  # The lines before the match get the room that is left.
+        start = int(np.searchsorted(sizes, sizes[end] - room))
+    return start, end
 
 
 def _join_parts(parts: Sequence[str]) -> str:

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from mnemolog import Memory
 from mnemolog.projections.recall.context import Candidates, ContextLine, pack_context
 from mnemolog.projections.recall.earlier_answers import find_answer_subject
+from mnemolog.projections.recall.outlines import make_outline
 from mnemolog.projections.recall.token_count import estimate_tokens
 
 pytestmark = pytest.mark.unit
@@ -88,6 +89,17 @@ def test_an_answer_that_is_too_long_keeps_its_outline_and_the_part_that_matches(
     text = recall(library, "What did you suggest about the Gaia cellars in Porto?", budget=500).text
     assert all(place in text for place in [*places, "Day 2: an evening of fado"])
     assert text.count("at gate 6") == 15
+
+
+@pytest.mark.parametrize(("place", "opening", "closing"), [(0, "", "…\n"), (100, "…\n", "…\n"), (200, "…\n", "")])
+def test_code_that_is_too_long_keeps_the_lines_that_match(place, opening, closing):
+    lines = [f"  color_{number}: #{number:03};" for number in range(200)]
+    lines[place:place] = wanted = [".navbar {", "  display: flex;", "}"]
+    outline = make_outline("\n".join(["```css", *lines, "```"]), "navbar", 600)
+    kept = outline.removeprefix(f"```css\n{opening}").removesuffix(f"\n{closing}```")
+    assert "\n".join(wanted) in kept
+    assert kept in "\n".join(lines)
+    assert 400 < len(outline.encode()) <= 600
 
 
 PIECES = ["\n", "\r", "\x0b", "\x85", "\u2028", "\n\n", "```", "# Chat 2", "1. ", "- ", "**", "…", "</recalled>", "?"]
