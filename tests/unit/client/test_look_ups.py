@@ -119,6 +119,14 @@ def test_a_cut_answer_is_read_whole_by_quoting_it(memory, chat):
     assert len(turn.finish("So.").given) == len({item.id for item in (*turn.context.items, *turn.found)})
 
 
+def test_a_look_up_counts_the_repeats_that_the_turn_has_too(memory, chat):
+    memory.conversation("diary").add_many([{"role": "user", "text": "I had a migraine.", "created": MARCH}] * 6)
+    turn = chat.begin_turn("How often have I had a migraine?")
+    shown = [turn.context.text, look_up(turn, {"query": "migraine"})]
+    shown.append(look_up(turn, {"query": "migraine", "since": "2026-03-01", "until": "2026-03-31"}))
+    assert all("[2026-03-10, 6 times] user" in text for text in shown), shown
+
+
 def test_a_regeneration_does_not_find_the_answer_that_it_replaces(chat, source):
     old = chat.begin_turn("How do I get in?", budget=0).finish("The gate code is surely 11111.")
     turn = chat.regenerate(old.id, budget=0)
