@@ -17,7 +17,10 @@ DESCRIPTION = (
     "Recall memories of the person and your earlier conversations with them. Call it for whatever you lack: "
     "once for each subject or period of a question, and with `whole` to read an earlier answer in full."
 )
-QUERY = "What you look for, in the words that it would have. To read a text that was cut with …, quote some of it"
+QUERY = (
+    "What you look for, in the words that it would have. "
+    "To read a text that was cut with …, quote some of it and set `whole`"
+)
 SINCE = "Only what was said on or after this day, such as 2026-03-01"
 UNTIL = "Only what was said on or before this day, such as 2026-03-31"
 BUDGET = "The most tokens, up to 8000. The default is 1000, or 2500 with `whole`"
