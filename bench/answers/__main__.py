@@ -19,7 +19,7 @@ from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
 
-from bench.answers.journal import Record
+from bench.answers.journal import Journal, Record
 from bench.answers.measure import Measure, Run
 from bench.answers.models import Endpoint, EndpointError, Files
 from bench.answers.people import Person, read_beam_people, read_locomo_people, replace_questions
@@ -88,6 +88,17 @@ def claim_folder(options: argparse.Namespace) -> Record | None:
     return None if recorded == arguments else recorded
 
 
+def claim_questions(folder: Path, people: list[Person]) -> str | None:
+    """Record each question's text. Return an id that had another, since answers are kept by id."""
+    asked = Journal(folder / "questions.jsonl")
+    for question in (question for person in people for question in person.questions):
+        if question.id not in asked.records:
+            asked.add(question.id, text=question.text)
+        elif asked.records[question.id]["text"] != question.text:
+            return question.id
+    return None
+
+
 def list_tools(run: Run) -> list[Record]:
     """Return the tools of a run."""
     if run.system != "tool":
@@ -133,6 +144,8 @@ def main() -> int:
         parser.error("there is no question. Name a path and chats, as in --beam BEAM/chats/100K 1 3")
     if recorded := claim_folder(options):
         parser.error(f"{options.folder} has results for {recorded}. Use these arguments, or another folder")
+    if reused_id := claim_questions(options.folder, people):
+        parser.error(f"{options.folder} has another question with the id {reused_id}. Give this one a new id")
 
     if any(run.system == "lancedb" for run in options.runs) and not find_spec("lancedb"):
         python = install_peers([LANCEDB], "answer-peers")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -44,7 +44,7 @@ class Measure:
         """Have each question of a run answered, as far as the model replies."""
         contexts = Journal(self._folder / "contexts" / f"{run.name}.jsonl")
         answers = self._open_answers(run)
-        for person, question, group in self._iterate(f"{run.name}, reading"):
+        for person, question, group in self._iterate(f"{run.name}, reading", answers.records):
             if question.id in answers.records:
                 continue
             if question.id not in contexts.records:
@@ -62,8 +62,8 @@ class Measure:
         """Have the answers graded. Return the scores of the questions that are graded in every run."""
         answers = {run.name: self._open_answers(run).records for run in runs}
         grades = Journal(self._folder / "grades.jsonl")
-        scores = []
-        for _, question, group in self._iterate("grading"):
+        scores: dict[str, tuple[Question, dict[str, Score]]] = {}
+        for _, question, group in self._iterate("grading", scores):
             if not all(question.id in records for records in answers.values()):
                 continue
 
@@ -74,13 +74,14 @@ class Measure:
                 if _is_grade(points, question):
                     grades.add(identifier, share=sum(points) / len(points))
                 else:
-                    print(f"{identifier} needs {len(question.points)} points from 0 to 1: {points}", file=sys.stderr)
+                    problem = f"needs {len(question.points)} points from 0 to 1, but the judge gave {points!r:.200}"
+                    print(f"\n{identifier} {problem}", file=sys.stderr)
 
             if grades.records.keys() >= set(ids.values()):
                 shares = {name: grades.records[identifier]["share"] for name, identifier in ids.items()}
                 graded = {name: Score(shares[name], one["tokens"], len(one["calls"])) for name, one in by_run.items()}
-                scores.append((question, graded))
-        return scores
+                scores[question.id] = question, graded
+        return [*scores.values()]
 
     def _converse(
         self, reading: Reading, systems: Systems, person: Person, question: Question
@@ -94,15 +95,17 @@ class Measure:
                 reading = reading._replace(rounds=rounds, may_call=len(rounds) < _MOST_ROUNDS)
         return reply.answer if reply else None, [step for steps in reading.rounds for step in steps]
 
-    def _iterate(self, label: str) -> Iterator[tuple[Person, Question, int]]:
-        """Yield the questions with their groups, and show the progress.
+    def _iterate(self, label: str, done_ids: Container[str]) -> Iterator[tuple[Person, Question, int]]:
+        """Yield the questions with their groups, and show how many of them the caller has put into `done_ids`.
 
         Each group gets few questions about one person, so that one context can hardly help with another.
         """
+        done = 0
         for place, (person, question) in enumerate(self._asked):
-            print(f"\r{label}: {place} of {len(self._asked)}", end="", file=sys.stderr, flush=True)
+            print(f"\r{label}: {done} of {len(self._asked)}", end="", file=sys.stderr, flush=True)
             yield person, question, (place + place // _QUESTIONS_OF_A_CHAT) % self._groups + 1
-        print(f"\r{label}: {len(self._asked)} of {len(self._asked)}", file=sys.stderr)
+            done += question.id in done_ids
+        print(f"\r{label}: {done} of {len(self._asked)}", file=sys.stderr)
 
     def _open_answers(self, run: Run) -> Journal:
         return Journal(self._folder / "answers" / f"{run.name}.jsonl")

@@ -119,11 +119,12 @@ class Endpoint:
     def grade(self, group: str, question: Question, answers: Mapping[str, str]) -> dict[str, Any]:  # noqa: ARG002 -- one judge has all groups
         """Return the points of answers, by their ids. Each is graded alone. Raises EndpointError."""
         form = f"End with a JSON list of {len(question.points)} numbers, one for each point."
-        grades = {}
+        grades: dict[str, Any] = {}
         for identifier, answer in answers.items():
             task = f"{format_points(question)}\nANSWER: {answer}\n\n{form}"
             messages = [{"role": "system", "content": GRADING}, {"role": "user", "content": task}]
             text = self._complete({"model": self._judge, "messages": messages}).get("content") or ""
+            grades[identifier] = text  # A reply without a list is reported as a wrong grade.
             with suppress(IndexError, ValueError):
                 grades[identifier] = json.loads(re.findall(r"\[[\d\s.,]+\]", text)[-1])
         return grades

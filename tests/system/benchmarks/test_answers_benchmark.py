@@ -82,6 +82,17 @@ def test_readers_and_judges_work_in_files(measure, tmp_path):
     measure(*arguments, "--budget", 500, exit_code=2)
 
 
+def test_an_edited_question_does_not_get_the_old_answer(measure, tmp_path):
+    def ask(question, points, exit_code):
+        path = tmp_path / "questions.jsonl"
+        path.write_text(json.dumps({"id": "beam1-100", "question": question, "points": points}), "utf-8")
+        measure("--runs", "none", "--questions", path, exit_code=exit_code)
+
+    ask("Where?", ["Oslo"], exit_code=3)
+    ask("When?", ["May"], exit_code=2)
+    ask("Where?", "Oslo", exit_code=2)
+
+
 def do_task(identifier, task, query):
     if task.startswith("QUESTION") and "\nPOINT 1" in task:
         head, *answers = task.split("\nANSWER ")
