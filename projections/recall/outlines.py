@@ -106,7 +106,8 @@ def _cut_part(part: str, query: str, most_bytes: int) -> str:
     fence, *lines = part.split("\n")
     if lines and lines[-1].strip() == _FENCE:
         lines.pop()
-    start, end = _choose_lines(lines, query, most_bytes - _measure("\n".join([fence, _CUT, _CUT, _FENCE])))
+    frame_bytes = _measure(f"{fence}\n{_CUT}\n{_CUT}\n{_FENCE}")
+    start, end = _choose_lines(lines, query, most_bytes - frame_bytes)
     if start == end:  # No line of minified code fits.
         return find_passage(part, query, most_bytes)
     return "\n".join([fence, *[_CUT] * (start > 0), *lines[start:end], *[_CUT] * (end < len(lines)), _FENCE])
