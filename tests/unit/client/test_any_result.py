@@ -61,14 +61,39 @@ def publish(url, user, messages):
         (None, "null"),
         ("\x00 ", "\x00 "),
         ("", ""),
+        (b"3 passed in the caf\xe9\n", "3 passed in the caf\ufffd\n"),
+        ({"out": "Grüße".encode(), "err": b""}, '{"out": "Grüße", "err": ""}'),
+        (base64.b64decode(PNG), "[file]"),
+        (TimeoutError(), "TimeoutError"),
+        (KeyError("paid"), "KeyError: 'paid'"),
     ],
-    ids=["surrogate", "keys", "cycle", "sound", "none", "control", "empty"],
+    ids=["surrogate", "keys", "cycle", "sound", "none", "control", "empty", "log", "output", "png", "timeout", "error"],
 )
 def test_any_result_closes_its_call(talk, result, text):
     turn = talk.begin_turn("Go.")
     turn.finish(call_tool("c" * 13_000))
     assert turn.add_result(turn.calls[0], result).text == text
     assert talk.regenerate(turn.question.id).calls == []
+
+
+@pytest.mark.parametrize(
+    "arguments", [{"path": "a.png", "data": PNG}, {"gene": "ACGT" * 70}, {"wei": 10**19}], ids=["file", "gene", "sum"]
+)
+def test_a_call_is_offered_with_the_arguments_that_its_model_wrote(talk, arguments):
+    anthropic = {"role": "assistant", "content": [{"type": "tool_use", "id": "c1", "name": "save", "input": arguments}]}
+    gemini = {"role": "model", "parts": [{"functionCall": {"name": "save", "args": arguments}}]}
+    for reply in (anthropic, gemini):
+        turn = talk.begin_turn("Go.")
+        turn.finish(reply)
+        assert [json.loads(call.arguments) for call in turn.calls] == [arguments]
+        assert talk.regenerate(turn.question.id).calls == turn.calls
+
+
+def test_an_oversized_call_leaves_the_arguments_of_the_others(talk):
+    inputs = {"c1": {"text": "a line " * 150_000}, "c2": {"days": 365}}
+    turn = talk.begin_turn("Go.")
+    turn.finish([{"type": "tool_use", "id": key, "name": "save", "input": value} for key, value in inputs.items()])
+    assert [call.arguments for call in turn.calls] == ["{}", '{"days": 365}']
 
 
 @pytest.mark.parametrize("call_id", ["c1", " ", "c" * 200_000], ids=["short", "blank", "long"])
