@@ -27,12 +27,15 @@ _FRONT_MATTER = re.compile(r"(---|\+\+\+)\n(?=(?:#.*\n|\n)*[\w-]+ *[:=])((?s:.*?
 _TITLE = re.compile(r"^title *[:=] *(?:[|>][+-]?$)?(.*(?:\n +\S.*)*)", re.MULTILINE | re.IGNORECASE)
 """`title: Leave`, also folded over indented lines."""
 _TYPED_BULLET = re.compile(r"^( *)\u2022[ \t]+", re.MULTILINE)
+_TIGHT_HEADING = re.compile(r"(#{1,6})([^\W\d_].*[^.\n])")
+"""`##Salary`, which older renderers show as a heading."""
 _INTRODUCES = re.compile(r"[:\uff1a?\uff1f][*_]*$|^[*_]*Q[:.]|^\*\*[^*]+\*\*$")
 """Such as "Send these:", "Who pays?", "Q: Tell me more." and "**Hotels**"."""
 _REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
 """`[the form]`, whose address may be defined elsewhere on the page."""
 _HTML_LINK = re.compile(r'<a [^<>]{0,500}href="((?:https?|mailto):[^"<>]*)"[^<>]*>([^<>]*)')
 _HTML_TAG = re.compile(r"<!--.*?(?:-->|$)|</?[a-z][^<>]*>", re.DOTALL | re.IGNORECASE)
+_HEADING_CHARACTERS = 80
 _LABEL_CHARACTERS = 300
 _PART_CHARACTERS = 1_500
 """With its headings, a part fits into half of the default budget."""
@@ -48,7 +51,8 @@ class Unit(NamedTuple):
     @property
     def labels(self) -> list[str]:
         """The title and the headings, without a repetition."""
-        return list(dict.fromkeys(filter(None, (self.title, *self.headings))))
+        title = "" if self.title.casefold() in map(str.casefold, self.headings[:1]) else self.title
+        return list(dict.fromkeys(filter(None, (title, *self.headings))))
 
     @property
     def text(self) -> str:
@@ -130,7 +134,15 @@ def _parse_blocks(text: str) -> list[Node]:
     for token in tokens:
         if token.type == "inline":
             token.content = _REFERENCE.sub(add_address, token.content)
-    return Node(tokens).children
+    return list(map(_recognize_heading, Node(tokens).children))
+
+
+def _recognize_heading(block: Node) -> Node:
+    """Return a paragraph as a heading if it lacks only the space. `#help` is a channel, and `#1` a number."""
+    heading = _TIGHT_HEADING.fullmatch(_render(block)) if block.type == "paragraph" else None
+    if heading is None or (heading[1] == "#" and heading[2][0].islower()) or len(heading[2]) > _HEADING_CHARACTERS:
+        return block
+    return Node(_PARSER.parse(f"{heading[1]} {heading[2]}")).children[0]
 
 
 def _split_sections(nodes: Sequence[Node]) -> Iterator[tuple[tuple[str, ...], list[Node]]]:
@@ -246,4 +258,5 @@ def _render(node: Node) -> str:
             return "[" + "\n".join(_list_pieces(node)) + "]"
         case "table":
             return "\n".join(_render_rows(node))
-    return "\n".join(filter(None, map(_render, node.children)))
+        case _:
+            return "\n".join(filter(None, map(_render, node.children)))
