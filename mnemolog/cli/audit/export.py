@@ -9,7 +9,7 @@ from pathlib import Path
 from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.history import select_owned_facts
 from mnemolog.audit.transfer.copying import import_facts
-from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, read, since, until
+from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, open_export, read, since, until
 from mnemolog.cli.operator.deployment import deployment, open_audit_log
 from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.moments import moment
@@ -27,6 +27,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 _CRITERIA = ("stream", "tenant", "agent", "invoker", "since", "until")
 _LIMITS = {"since": since, "until": until}
 _SHARED_OWNER = f'"invoker":"{SHARED}"'.encode()
+_SHARING_IS_NOT_KEPT = "this import stores no settings, so set MNEMOLOG_SHARED=true at the next start, too"
 
 
 async def write(settings: Settings, options: argparse.Namespace) -> int:
@@ -79,10 +80,15 @@ def _create_empty_folder(folder: Path) -> Path:
 async def take_in(settings: Settings, options: argparse.Namespace) -> int:
     """Import an export into the instance of these settings, which must be empty."""
     target = deployment(settings)
+    if _has_shared_memories(options.folder):
+        sys.stderr.write(f"mnemolog: {_SHARING_IS_NOT_KEPT if settings.shared else SHARING_IS_OFF}\n")
+
     with ProgressBar() as bar:
         async with target.import_log() as log:
             facts = await import_facts(log, target.partitions, options.folder, bar.update)
     sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
-    if not settings.shared and any(_SHARED_OWNER in (fact.value or b"") for fact in read(options.folder)):
-        sys.stderr.write(f"mnemolog: {SHARING_IS_OFF}\n")
     return 0
+
+
+def _has_shared_memories(folder: Path) -> bool:
+    return open_export(folder).whole and any(_SHARED_OWNER in (fact.value or b"") for fact in read(folder))

@@ -16,7 +16,7 @@ from mnemolog.client.importer.fields import hash_text
 from mnemolog.client.importer.items import ORIGIN, ExportedMemory, Page, Skipped
 from mnemolog.client.importer.pins import find_successor, parse_rule
 from mnemolog.client.importer.readers import markdown
-from mnemolog.client.importer.report import MAX_LISTED, quote
+from mnemolog.client.importer.report import MAX_LISTED, quote, quote_change
 from mnemolog.client.importer.target import RETIRED_BY_IMPORT, Row, Target
 from mnemolog.client.models import Entry
 from mnemolog.domain.sharing import SHARED
@@ -247,8 +247,8 @@ class HandbookWriter:
             if not self._target.retire(entry):
                 self._report.add_kept(f"{quote(entry.text)} was changed during the import, and stays: import again")
             elif entry.pinned and entry.id in successors:
-                successor = self._notes[successors[entry.id]]
-                notices.append(f"the pinned {quote(entry.text)} is retired; its pin moves to {quote(successor.text)}")
+                old, new = quote_change(entry.text, self._notes[successors[entry.id]].text)
+                notices.append(f"the pinned {old} is retired; its pin moves to {new}")
             elif entry.pinned:
                 notices.append(f"the pinned {quote(entry.text)} is retired; its pin ends, as no new rule is like it")
 

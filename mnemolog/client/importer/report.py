@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from os.path import commonprefix
 
 from mnemolog.client.importer.items import (
     Project,
@@ -86,3 +87,13 @@ class ImportReport:
 def quote(text: str) -> str:
     """Return the beginning of a memory's text, for a notice."""
     return repr(text if len(text) <= _QUOTED_CHARACTERS else f"{text[:_QUOTED_CHARACTERS]}…")
+
+
+def quote_change(old: str, new: str) -> tuple[str, str]:
+    """Quote two wordings so that their first difference shows, also if it comes late."""
+    same = commonprefix([old, new])  # noqa: RUF071 -- texts, not paths
+    if len(same) <= _QUOTED_CHARACTERS * 3 // 4:
+        return quote(old), quote(new)
+    beginning = same[: _QUOTED_CHARACTERS // 3]
+    start = len(same) - _QUOTED_CHARACTERS // 4
+    return quote(f"{beginning}…{old[start:]}"), quote(f"{beginning}…{new[start:]}")

@@ -29,8 +29,12 @@ Row = dict[str, Any]
 class Target:
     """A memory that is opened at its first use, and the `report` of what is written to it."""
 
-    def __init__(self, memory: Memory | Callable[[], Memory] | None, *, writes: bool) -> None:
+    def __init__(
+        self, memory: Memory | Callable[[], Memory] | None, on_warning: Callable[[str], object] | None, *, writes: bool
+    ) -> None:
         self._source = memory
+        self._on_warning = on_warning
+        self._has_checked_sharing = False
         self.writes = writes
         self.report = ImportReport()
 
@@ -42,16 +46,23 @@ class Target:
         return self._source
 
     def add_owner(self, user: str, agent: str) -> None:
-        """Note whose items arrive. At the first shared one, report it if sharing is off."""
-        if user == SHARED and user not in self.report.owners and not self._is_sharing():
-            self.report.notices.insert(0, SHARING_IS_OFF)
+        """Note whose items arrive."""
+        self.check_sharing(user)
         agents = self.report.owners.setdefault(user, [])
         if agent not in agents:
             agents.append(agent)
 
-    def _is_sharing(self) -> bool:
-        """Ask the server or the folder, whose setting may differ from this program's. Only a search tells it."""
-        return self.memory is None or self.memory.search("sharing", user=SHARED, mode="words", limit=1).sharing
+    def check_sharing(self, user: str) -> None:
+        """Warn if sharing is off, before the first shared item is written."""
+        if user != SHARED or self._has_checked_sharing or self.memory is None:
+            return
+        self._has_checked_sharing = True
+
+        # The setting of the server or the folder may differ from this program's. Only a search tells it.
+        if not self.memory.search("sharing", user=SHARED, mode="words", limit=1).sharing:
+            self.report.notices.insert(0, SHARING_IS_OFF)
+            if self._on_warning is not None:
+                self._on_warning(SHARING_IS_OFF)
 
     def list_memories(self, **conditions: Any) -> Iterator[Entry]:
         """Yield the stored memories that `Memory.list` selects with these conditions."""

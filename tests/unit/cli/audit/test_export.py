@@ -71,3 +71,11 @@ def test_the_import_of_shared_memories_says_that_sharing_is_off(
     for name in ("personal", "shared"):
         said = run("audit", "import", str(tmp_path / name), where=tmp_path / f"new-{name}").err
         assert ("sharing is off" in said) == (name == "shared")
+    (tmp_path / "on.toml").write_text("shared = true")
+    command = ("audit", "import", str(tmp_path / "shared"), "--config", str(tmp_path / "on.toml"))
+    assert "at the next start" in run(*command, where=tmp_path / "new-on").err
+
+    refused = run("audit", "import", str(tmp_path / "shared"), where=tmp_path / "new-personal")
+    assert -1 < refused.err.find("sharing is off") < refused.err.find("not empty"), (
+        "it is said before the import begins"
+    )

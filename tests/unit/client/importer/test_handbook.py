@@ -1,11 +1,13 @@
 """A shared handbook is stored in units that make sense alone, and follows its files."""
 
+import json
 import shutil
 from dataclasses import replace
 
 import pytest
 
 from mnemolog import SHARED, Memory
+from mnemolog.cli.main import main
 from mnemolog.client.importer import ExportedMemory, import_items, read_exports
 from mnemolog.client.importer.readers.handbook import read_units
 from mnemolog.domain.sharing import SHARING_IS_OFF
@@ -38,6 +40,11 @@ def read(page):
         ("+++\ntitle = 'Leave'\n+++\n30.", ["Leave: 30."]),
         ("# Rules\n## Never share a key\n## Notes", ["Rules: Never share a key"]),
         ("Use [the form].\n\n[the form]: https://example.com/f", ["Use [the form](https://example.com/f)."]),
+        ("---\ntitle: Sick leave\n---\n# Sick Leave\n30.", ["Sick Leave: 30."]),
+        (
+            "#Pay\n\n##Salary bands\n\nAsk in:\n\n#help\n\n#1 rule",
+            ["Pay / Salary bands: Ask in:\n\n#help", "Pay / Salary bands: #1 rule"],
+        ),
         ("# Lunch\n\nAt noon.\n```", ["Lunch: At noon."]),
     ],
 )
@@ -239,3 +246,36 @@ def test_an_import_says_if_sharing_is_off(memory, tmp_path):
         assert share(closed, tmp_path / "pages", write=False).notices == [SHARING_IS_OFF]
         assert import_items(closed, [ExportedMemory("1", LUNCH, user=SHARED)]).notices == [SHARING_IS_OFF]
         assert import_items(closed, [ExportedMemory("1", LUNCH, user="ann")]).notices == []
+
+
+@pytest.mark.parametrize("name", ["office.md", "export.json"])
+def test_the_command_says_once_that_sharing_is_off_before_it_writes(memory, tmp_path, monkeypatch, capsys, name):
+    share(memory, tmp_path, office=LUNCH)
+    (tmp_path / "export.json").write_text(json.dumps(memory.export(user=SHARED)))
+    said_at_write = []
+    for method in ("add_many", "import_person"):
+
+        def record(*arguments, write=getattr(Memory, method), **options):  # noqa: B008 -- the unpatched method
+            said_at_write.append(capsys.readouterr().err)
+            return write(*arguments, **options)
+
+        monkeypatch.setattr(Memory, method, record)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+    assert main(["import", str(tmp_path / name), "--user", SHARED, "--data", str(tmp_path / "data")]) == 0
+    assert SHARING_IS_OFF in said_at_write[0]
+    assert SHARING_IS_OFF not in capsys.readouterr().err
+
+
+def test_the_notice_of_a_moved_pin_shows_a_change_late_in_its_rule(memory, tmp_path):
+    rule = f"{'Be kind to every customer. ' * 12}{REFUND}"
+    share(memory, tmp_path, shop=rule.format(500))
+    memory.update(find(memory, "500").id, pinned=True)
+    old, new = share(memory, tmp_path, shop=rule.format(75)).notices[0].split("its pin moves to")
+    assert ("up to 500 euros" in old, "up to 75 euros" in new, "'Be kind" in old) == (True, True, True)
+
+
+def test_a_path_may_be_a_string(memory, tmp_path):
+    share(memory, tmp_path, office=LUNCH)
+    report = import_items(memory, read_exports([str(tmp_path)]), user=SHARED)
+    assert (report.memories, report.new_memories) == (1, 0)
