@@ -82,7 +82,7 @@ class Signatory:
         signed_at = self._clock()
         grant, renew_at = self._grants.get((tenant, actor), ("", 0))
         if signed_at >= renew_at:
-            grant = self.grant(tenant, actor, OWN_KEY, self._get_own_key().public).grant
+            grant = self._issue_grant(tenant, actor, OWN_KEY, self._get_own_key().public).grant
             # Dropping all grants bounds the memory and loses nothing: each is issued again when it is needed.
             if len(self._grants) >= _MAX_CACHED_GRANTS:
                 self._grants.clear()
@@ -90,14 +90,13 @@ class Signatory:
         return signed_headers(self._get_own_key(), grant, headers, value, to_text(signed_at))
 
     def grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
-        """Grant a public key, starting now.
+        """Grant a tenant's public key, starting now.
 
         Raises BadConfiguration without an authority, ValueError if names are too long.
         """
-        if self._authority is None:
-            raise BadConfiguration(NO_AUTHORITY)
-        ends = to_text(self._clock() + self._lifetime)
-        return IssuedGrant(grant_text(self._authority, tenant, actor, identifier, key, ends), ends)
+        # A key may have any id, but a grant with the operators' id would let it send their commands.
+        id_in_grant = f"key/{identifier}" if identifier == OWN_KEY else identifier
+        return self._issue_grant(tenant, actor, id_in_grant, key)
 
     def signer(self, tenant: str, actor: str) -> Signer | None:
         """Return a signer for a publisher that the operator runs, or None if commands need not be signed."""
@@ -109,10 +108,16 @@ class Signatory:
         public = SigningKey(seed).public
 
         def grant(_: object = None) -> str:
-            return self.grant(tenant, actor, OWN_KEY, public).grant
+            return self._issue_grant(tenant, actor, OWN_KEY, public).grant
 
         key = {"id": OWN_KEY, "tenant": tenant, "actor": actor, "key": seed.hex(), "grant": grant()}
         return Signer(KeyFile(key), renew=grant)
+
+    def _issue_grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
+        if self._authority is None:
+            raise BadConfiguration(NO_AUTHORITY)
+        ends = to_text(self._clock() + self._lifetime)
+        return IssuedGrant(grant_text(self._authority, tenant, actor, identifier, key, ends), ends)
 
     def _get_own_key(self) -> SigningKey:
         if self._own_key is None:

@@ -10,7 +10,14 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.domain.codec import Envelope, encode_command
-from mnemolog.domain.integrity.signatures import SigningKey, find_signature_flaw, proof_of, read_grant
+from mnemolog.domain.integrity.signatures import (
+    OWN_KEY,
+    SigningKey,
+    find_signature_flaw,
+    is_limited_key,
+    proof_of,
+    read_grant,
+)
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, from_text
@@ -179,6 +186,12 @@ def test_a_process_signs_its_own_grants_and_renews_them_at_half_time() -> None:
     assert signatory.encode(envelope._replace(actor="worker/eraser")).headers["grant"] not in grants
     free = envelope._replace(tenant="free")
     assert signatory.encode(free) == encode_command(free)
+
+
+def test_a_tenants_key_with_the_operators_id_is_limited_like_any_other() -> None:
+    settings = Settings(signed_tenants="acme", authorities=AUTHORITY.public, authority_key=SEED)
+    grant = Signatory(settings).grant("acme", "agent/shop", OWN_KEY, OTHER_AUTHORITY.public).grant
+    assert is_limited_key("acme", proof_of({"grant": grant}, b""), settings.rules())
 
 
 def test_an_authority_whose_grants_do_not_count_is_noticed() -> None:
