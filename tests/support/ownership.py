@@ -121,7 +121,7 @@ class World:
                 responses += [self._send(form, document) for document in self._fill(text)]
             responses.append(self._send(form, plain))
 
-        has_succeeded = any(response.is_success for response in responses)
+        has_succeeded = any(map(_is_success, responses))
         if has_succeeded and not has_right:
             self.breaches.append(f"{form.name} needs none of the rights {form.rights}")
         is_meaningful = (
@@ -231,6 +231,11 @@ class World:
                 read(f"/memories/{self.bobs[kind]}/answers") for kind in ("memory", "message")
             ]
         return protected
+
+
+def _is_success(response):
+    """A tool of MCP reports its failure with the status 200."""
+    return response.is_success and '"isError":true' not in response.text
 
 
 def _renew_ids(text):

@@ -1,5 +1,6 @@
-"""Requests that are generated from the schemas of routes and commands, with a marker in one field at a time."""
+"""Requests that are generated from the schemas of routes, commands and tools, with a marker in one field at a time."""
 
+import asyncio
 import json
 import re
 from typing import Any, NamedTuple
@@ -7,6 +8,7 @@ from urllib.parse import quote, urlencode
 
 from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.gateway.app import operations
+from mnemolog.gateway.mcp import tools
 
 PLANTED_TEXT, PLANTED_ID = "<text>", "<id>"
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -17,7 +19,7 @@ _WANTED = {"parts", "lifecycle_strategies", "lifecycleStrategies", "content", "t
 
 
 class Form(NamedTuple):
-    """A route, or a command on `/commands`. Its `schema` has the parts `path`, `query` and `body`."""
+    """A route, a command on `/commands`, or a tool on `/mcp`. Its `schema` has the parts `path`, `query` and `body`."""
 
     name: str
     group: str
@@ -34,16 +36,22 @@ class Form(NamedTuple):
         body = document.get("body")
         if self.name in COMMANDS:
             body = {"specversion": "1.0", "id": event_id, "source": "test", "type": self.name, "data": body}
+        if self.group == "tools":
+            call = {"name": self.name, "arguments": body}
+            body = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call}
         return self.method, f"{url}?{urlencode(document['query'], doseq=True)}", body
 
 
 def list_forms():
-    """Return a form for each command, and for each other route that takes a credential."""
+    """Return a form for each command, for each tool of MCP, and for each other route that takes a credential."""
     forms = []
     for name, kind in COMMANDS.items():
         schema = _join_schemas("", (), kind.model_json_schema())
         rights = ("person", "program") if kind.SENDER == "agent" else (kind.SENDER,)
         forms.append(Form(name, "commands", "POST", "/commands", schema, {}, rights=rights))
+    for tool in asyncio.run(tools.server(find_caller=None).list_tools()):
+        schema = _join_schemas("", (), tool.input_schema)
+        forms.append(Form(tool.name, "tools", "POST", "/mcp", schema, {}, writes=not tool.annotations.read_only_hint))
     for route in operations():
         if route.entrance != "open" and route.path != "/commands":
             is_free_form = route.body is not None and "properties" not in route.body
