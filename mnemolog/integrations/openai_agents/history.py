@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from mnemolog.client import Message
 from mnemolog.domain.references import BY_PERSON
-from mnemolog.domain.speech import NO_WORDS
 from mnemolog.integrations.openai_agents.items import PLACEHOLDER_ID, Item, is_output, is_question, to_item
 
 
@@ -54,19 +53,22 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
         is_empty = for_model and item == {"role": "assistant", "content": ""}
         if not (is_lone or is_empty or has_lost_half(place, message, item)):
             kept.append(standing[place])
-    return _hide_ids_after_gaps([*map(_demote_instruction, kept[::-1])]) if for_model else kept[::-1]
+
+    items = [_demote_instruction(entry) for entry in reversed(kept)]
+    return _hide_ids_after_gaps(items) if for_model else items
 
 
 def _demote_instruction(stored: StoredItem) -> StoredItem:
-    """Return a system item as the user's, unless a program has stored it.
+    """Return a system item as the user's, unless it is in a system message with words and without the person's mark.
 
-    A person's own credential can put such an item into the metadata of any message.
+    A person's own credential can put such an item into the metadata of any message. A session that runs with that
+    credential sees no mark, and so keeps its own instructions.
     """
     message, item = stored
     if item.get("role") not in ("system", "developer"):
         return stored
-    is_programs = message.role == "system" and message.text != NO_WORDS and not message.metadata.get(BY_PERSON)
-    return stored if is_programs else StoredItem(message, {**item, "role": "user"})
+    may_instruct = message.role == "system" and message.text and not message.metadata.get(BY_PERSON)
+    return stored if may_instruct else StoredItem(message, {**item, "role": "user"})
 
 
 def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:

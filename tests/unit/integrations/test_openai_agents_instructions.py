@@ -6,7 +6,6 @@ import pytest
 
 from mnemolog.client import Message
 from mnemolog.domain.references import BY_PERSON
-from mnemolog.domain.speech import NO_WORDS
 from mnemolog.integrations.openai_agents.history import list_items
 from mnemolog.integrations.openai_agents.items import to_message
 
@@ -22,9 +21,11 @@ STORED = to_message(ITEM)
         ({"metadata": STORED["metadata"] | {BY_PERSON: True}}, "user"),
         ({"metadata": {BY_PERSON: True}}, "user"),
         ({"role": "user"}, "user"),
-        ({"text": NO_WORDS}, "user"),
+        ({"text": ""}, "user"),  # The guard marks no message without words.
     ],
 )
-def test_a_persons_system_item_is_sent_as_the_users(changes, role):
+@pytest.mark.parametrize("for_model", [True, False])
+def test_a_persons_system_item_is_sent_as_the_users(changes, role, for_model):
+    """Also without `for_model`, since a session that wraps this one may not say that the Runner is reading."""
     message = Message(id="1", created=datetime.now(UTC), number=0, **STORED | changes)
-    assert [stored.item for stored in list_items([message], for_model=True)] == [ITEM | {"role": role}]
+    assert [stored.item for stored in list_items([message], for_model=for_model)] == [ITEM | {"role": role}]

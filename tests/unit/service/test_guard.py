@@ -187,6 +187,18 @@ def test_a_persons_system_message_instructs_only_their_own_prompts(connect, opti
     assert for_program["dialogue"] == [{"role": "user", "content": "By Bob.\n\nWell?"}]
 
 
+def test_only_programs_see_the_mark_of_a_persons_system_message(connect):
+    """So an adapter that builds its prompts from the messages keeps its instructions under the person's own token."""
+    program, bob = connect(), connect("bob")
+    path = "/conversations/help/messages"
+    (added,) = expect(bob("POST", path, {"messages": [{"role": "system", "text": "Be brief."}]}))["items"]
+    assert added["metadata"] == {}
+
+    for send, metadata in ((bob, {}), (program, {BY_PERSON: True}), (narrow(program, "bob"), {BY_PERSON: True})):
+        assert [message["metadata"] for message in expect(send("GET", f"{path}?user=bob"))["items"]] == [metadata]
+        assert expect(send("GET", f"/messages/{added['id']}"))["metadata"] == metadata
+
+
 def test_no_session_enters_the_export_of_the_shared_memories(connect):
     program, ann = connect(), connect("ann")
     expect(program("POST", "/memories", {"text": "Be kind.", "user": SHARED}))
