@@ -54,7 +54,7 @@ class PerProcess:
         pid = os.getpid()
         if pid not in self._by_pid:
             if self._closed:
-                message = "this publisher has been closed"
+                message = "this publisher has been closed; create a new one"
                 raise Unavailable(message)
             # No lock, as a fork could inherit it while held. If two threads connect at once, the loser closes its
             # transport.

@@ -59,7 +59,7 @@ class KeyFile:
         try:
             return cls(json_of(Path(file).read_bytes()))
         except (OSError, Malformed) as error:
-            message = f"the key file {file} cannot be read: {error}"
+            message = f"the key file {file} cannot be read: {error}; check its path and permissions"
             raise Invalid(message) from None
 
 
@@ -115,7 +115,8 @@ class Signer:
             renewal_thread.join()
         if now >= self._expires_at:
             message = (
-                f"the grant of the key {self._file.id} ended at {to_text(self._expires_at)}: {self._renewal_failure}"
+                f"the grant of the key {self._file.id} ended at {to_text(self._expires_at)}: {self._renewal_failure};"
+                " renew it with `mnemolog keys renew`"
             )
             raise NotAllowed(message)
 
@@ -149,7 +150,10 @@ class Signer:
 def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
     """Return tenant and actor of a publisher that signs: those of its key. Raises Invalid if others are given."""
     if (tenant or signer.tenant, actor or signer.actor) != (signer.tenant, signer.actor):
-        message = f"the key signs for the tenant {signer.tenant} as {signer.actor}, and for nobody else"
+        message = (
+            f"the key signs for the tenant {signer.tenant} as {signer.actor}, and for nobody else; leave out tenant"
+            " and actor, or use another key"
+        )
         raise Invalid(message)
     return signer.tenant, signer.actor
 

@@ -55,7 +55,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
         message = f"invalid arguments: {_describe_mistakes(error)}"
         raise BadConfiguration(message) from None
     except UnicodeEncodeError:
-        message = "a name on the command line is not UTF-8"
+        message = "a name on the command line is not UTF-8; check the encoding of your terminal or script"
         raise BadConfiguration(message) from None
     sys.stdout.write(text)
     if options.verb == "create" and settings.runtime != "kafka" and server_url is None:
@@ -114,7 +114,7 @@ async def _create_client(call: _CallUseCase, options: argparse.Namespace) -> str
     arguments["identity_zone"] = options.identityzone
     if options.subscribers is not None:
         if options.identityzone is None:
-            message = "--subscribers needs --identityzone: without it no host label counts"
+            message = "--subscribers needs --identityzone: add it, or leave out --subscribers"
             raise BadConfiguration(message)
         arguments["subscribers"] = [label.strip() for label in options.subscribers.split(",") if label.strip()]
     client = await call("create_client", arguments)

@@ -55,7 +55,10 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
                     force=options.force,
                 )
             except OSError as error:
-                message = f"the list of erasures {options.file} cannot be written: {error.strerror}"
+                message = (
+                    f"the list of erasures {options.file} cannot be written: {error.strerror}; check its folder,"
+                    " permissions and free space"
+                )
                 raise Unavailable(message) from error
     sys.stdout.write(f"{count:,} erasures, holds and other decisions as of {created} in {options.file}\n")
     return 0

@@ -77,7 +77,10 @@ def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
                 estimate = conversation.estimate_learning(failed=options.failed, instructions=options.instructions)
                 plan.append((summary, estimate))
     if options.conversation and not plan:
-        message = f"there is no conversation named {options.conversation!r}"
+        message = (
+            f"there is no conversation named {options.conversation!r}; `mnemolog conversations` lists a user's"
+            " conversations"
+        )
         raise NotFound(message)
     return [(summary, estimate) for summary, estimate in plan if estimate.messages]
 

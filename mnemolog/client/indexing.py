@@ -37,7 +37,8 @@ class IndexWait:
             self._deadline = time.monotonic() + self._patience
         elif time.monotonic() >= self._deadline:
             message = (
-                f"{self._missing:,} texts are not indexed, and indexing made no progress for {self._patience:g} seconds"
+                f"{self._missing:,} texts are not indexed, and indexing made no progress for {self._patience:g}"
+                " seconds; look for errors of the embedding model or the index in the log, then wait again"
             )
             raise Unavailable(message)
         self.total, self._missing = state["total"], state["missing"]

@@ -117,7 +117,10 @@ def open_transport(
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)
     if server_arguments:
-        _log.warning("%s: not used for a folder; whoever can open it has all rights", " and ".join(server_arguments))
+        _log.warning(
+            "%s: not used for a folder; whoever can open it has all rights. Leave it out, or connect to a server",
+            " and ".join(server_arguments),
+        )
     if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
         return FolderTransport(None, options)
     return FolderTransport(Path(place), options)

@@ -87,5 +87,9 @@ class Controls:
         return sees_end or self._fail("it pins no wishes")
 
     def _fail(self, consequence: str) -> bool:
-        _log.warning("the model %s fails a control question, so %s", self._reader.model, consequence)
+        _log.warning(
+            "the model %s fails a control question, so %s; use a more capable model (docs/guide/learning.md)",
+            self._reader.model,
+            consequence,
+        )
         return False

@@ -52,7 +52,11 @@ async def ask_about_request(reader: ModelReader, typed: str, note: str, meter: M
     try:
         return await reader.ask(Prompt(_INSTRUCTIONS, examples, _format_pair(typed, note), _SCHEMA), _parse, meter)
     except InvalidAnswer as error:
-        _log.warning("the model cannot confirm a wish, so it is stored as an ordinary memory: %s", error)
+        _log.warning(
+            "the model cannot confirm a wish, so it is stored as an ordinary memory: %s; pin it yourself if it should"
+            " apply to every answer",
+            error,
+        )
         return None
 
 

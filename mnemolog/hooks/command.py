@@ -94,7 +94,9 @@ class _Hook(threading.Thread):
         except (MnemologError, OSError) as error:
             self.output = self.output or self.warn(str(error))
         except Exception as error:  # noqa: BLE001 -- only its type is named, as its text may have the prompt
-            self.output = self.output or self.warn(f"a hook has failed with {type(error).__name__}")
+            self.output = self.output or self.warn(
+                f"a hook has failed with {type(error).__name__}; if this repeats, report it as a bug"
+            )
 
     def warn(self, reason: str) -> dict[str, Any]:
         """Return the output that tells the person why memory is off, unless they have been told."""

@@ -82,7 +82,7 @@ def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
     words = [program.as_posix()] if is_script else [Path(sys.executable).as_posix(), "-P", "-m", "mnemolog.runtime.cli"]
     command = join_words([*words, "hook", *arguments], shell or (POWERSHELL if WINDOWS else SH))
     if re.search("[\ud800-\udfff]", command):
-        message = f"an agent's settings cannot hold a path that is not UTF-8: {command!a}"
+        message = f"an agent's settings cannot hold a path that is not UTF-8: {command!a}; rename that folder"
         raise MnemologError(message)
     return command
 

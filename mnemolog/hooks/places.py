@@ -40,7 +40,10 @@ def read_token(file: str | None, memory: Path | str) -> str | None:
     try:
         token = text_of(Path(file).expanduser().read_bytes()).strip()
     except (OSError, Malformed) as error:
-        message = f"the token's file {file} cannot be read: {error.strerror if isinstance(error, OSError) else error}"
+        message = (
+            f"the token's file {file} cannot be read: {error.strerror if isinstance(error, OSError) else error}; check"
+            " --token-file"
+        )
         raise MnemologError(message) from None
     if not re.fullmatch(r"[\w.~+/-]+=*", token, re.ASCII):
         message = f"{file} must have a token and nothing else"

@@ -128,7 +128,7 @@ class MnemologMemoryStore(MemoryStore):
         For a duplicate, replace only the metadata, if given, so that a correction survives. Raises Invalid.
         """
         if not self.writable:
-            message = f"{self.name}: this store is not writable"
+            message = f"{self.name}: this store is not writable; create it with writable=True"
             raise Invalid(message)
         if not content.strip():
             message = "content must not be empty"

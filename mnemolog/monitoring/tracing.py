@@ -146,7 +146,10 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
 
         exporter = _create_exporter(exporter_name or "otlp", environment)
     except ImportError as error:
-        message = f"the OTEL_* variables ask for traces, which need the extra `tracing`: {error}"
+        message = (
+            f"the OTEL_* variables ask for traces, which need the extra `tracing`: {error}; install that extra, or"
+            " unset them"
+        )
         raise BadConfiguration(message) from error
     service = {} if environment.get("OTEL_SERVICE_NAME") else {SERVICE_NAME: f"{_NAME}-{role}"}
     provider = TracerProvider(resource=Resource.create(service), shutdown_on_exit=False)

@@ -143,7 +143,11 @@ class HostedThread:
             if isinstance(error, RuntimeError) and _is_shutting_down():
                 return
             self.failed = error
-            _log.critical("%s has failed, so the server exits", self._thread.name, exc_info=error)
+            _log.critical(
+                "%s has failed, so the server exits; fix the cause in the traceback, then start it again",
+                self._thread.name,
+                exc_info=error,
+            )
             self.on_failure()
 
 

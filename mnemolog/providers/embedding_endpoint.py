@@ -139,7 +139,10 @@ class EndpointEmbedder:
         self.dimension = 0
         self.dimension = len(run_steps(self._probe(_Call(self._outcomes))))
         if settings.embed_dimensions not in {0, self.dimension}:
-            message = f"{settings.model} ignores MNEMOLOG_EMBED_DIMENSIONS: its vectors have {self.dimension} numbers"
+            message = (
+                f"{settings.model} ignores MNEMOLOG_EMBED_DIMENSIONS: its vectors have {self.dimension} numbers; unset"
+                " that variable"
+            )
             raise BadConfiguration(message)
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:

@@ -54,7 +54,11 @@ def load_embedder(settings: Settings) -> Embedder:
         try:
             return _load_prepared(settings)
         except UnexportableError as error:
-            _log.warning("the embedding model %s runs on PyTorch: %s", settings.model, error)
+            _log.warning(
+                "the embedding model %s runs on PyTorch: %s. It still works, and no action is needed",
+                settings.model,
+                error,
+            )
     return SentenceTransformerEmbedder(settings.model)
 
 
@@ -71,7 +75,12 @@ def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
         try:
             return load_embedder(replace(settings, model=model))
         except (OSError, ModuleNotFoundError, MnemologError) as error:
-            _log.warning("the search index needs %s, which cannot be loaded: %s", model, error)
+            _log.warning(
+                "the search index needs %s, which cannot be loaded: %s; the configured revision is used instead. See"
+                ' "Change the model" in docs/guide/models.md',
+                model,
+                error,
+            )
     return load_embedder(settings)
 
 
@@ -219,7 +228,11 @@ class LazyIndex:
             missing = explain_missing_module(error) if isinstance(error, ModuleNotFoundError) else None
             self.failed = f"{NOT_LOADED}: {missing or error}"
             is_expected = missing is not None or isinstance(error, MnemologError)
-            _log.error("search is not available: %s", missing or error, exc_info=None if is_expected else error)
+            _log.error(
+                "search is not available: %s; fix that, then start the program again",
+                missing or error,
+                exc_info=None if is_expected else error,
+            )
 
     def _load_model(self, is_needed: Callable[[], bool]) -> None:
         """Load the model, retrying with exponential backoff: its endpoint may start later than this process."""
@@ -230,7 +243,7 @@ class LazyIndex:
                 self.trouble = ""
             except Unready as error:
                 if self.trouble != str(error):
-                    _log.warning("search is not ready yet: %s", error)
+                    _log.warning("search is not ready yet: %s; retrying", error)
                 self.trouble = str(error)
                 time.sleep(delay)
                 delay = min(2 * delay, _MAX_BACKOFF_SECONDS)
@@ -366,7 +379,11 @@ class LazyIndex:
             try:
                 await vectors.close()
             except Exception as error:  # noqa: BLE001 -- the next `open` checks what was written
-                _log.warning("the vector index has not written everything to disk: %s", error)
+                _log.warning(
+                    "the vector index has not written everything to disk: %s; the next start checks it, and fills in"
+                    " what is missing",
+                    error,
+                )
 
 
 class WaitingEmbedder:

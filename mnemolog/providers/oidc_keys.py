@@ -90,7 +90,11 @@ class IssuerKeys:
         try:
             self._keys = select_usable_keys(await self._fetch())
         except (OSError, ValueError, TypeError) as error:
-            _log.warning("the issuer's keys could not be fetched: %s", error)
+            _log.warning(
+                "the issuer's keys could not be fetched: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can"
+                " reach it",
+                error,
+            )
             self._has_failed = True
         else:
             self._has_failed = False
@@ -110,7 +114,11 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey
             # "d" is the private part of a key. Without it, PyJWT always builds a public key.
             key = jwt.PyJWK.from_dict({name: value for name, value in jwk.items() if name != "d"})
         except (jwt.PyJWTError, ValueError, TypeError) as error:
-            _log.warning("a key of the issuer cannot be used: %s", type(error).__name__)
+            _log.warning(
+                "a key of the issuer cannot be used: %s; tokens that it signs are rejected, so check the issuer's key"
+                " set",
+                type(error).__name__,
+            )
             continue
         # PyJWT's `algorithm_name` would guess one algorithm for a key that names none.
         algorithms = frozenset(name for name in ALGORITHMS[jwk["kty"]] if jwk.get("alg") in (None, name))

@@ -96,7 +96,9 @@ class IssuerProvider:
 
 def _report_unavailable(error: Exception) -> Unavailable:
     """Log why nobody can sign in at the issuer, and return the error to raise."""
-    _log.warning("nobody can sign in at the issuer: %s", error)
+    _log.warning(
+        "nobody can sign in at the issuer: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can reach it", error
+    )
     return Unavailable()
 
 

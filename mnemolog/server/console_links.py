@@ -45,7 +45,9 @@ class Links:
                 json.dumps({"tenant": tenant, "ends": self._clock() + _VALID_MINUTES * 60 * SECOND})
             )
         except OSError as error:
-            message = f"no link can be made in {self._folder}: {error.strerror}"
+            message = (
+                f"no link can be made in {self._folder}: {error.strerror}; check the folder's owner and free space"
+            )
             raise Unavailable(message) from error
         return f"{url}/console#once={code}"
 

@@ -115,7 +115,7 @@ class IndexLag:
             self.reason = f"the texts of {behind} changes are still being embedded, for {lag_seconds:.0f} s by now"
         if lag_seconds >= self._next_warning_seconds:
             self._next_warning_seconds = lag_seconds + 6 * _LATE_SECONDS
-            _log.warning("partition %d: search is behind: %s", self._partition, self.reason)
+            _log.warning("partition %d: search is behind: %s; it catches up by itself", self._partition, self.reason)
 
 
 class IndexThread:

@@ -106,9 +106,9 @@ def request_token(settings: Settings) -> tuple[str, float]:
             return str(answer["access_token"]), float(answer.get("expires_in") or _DEFAULT_LIFETIME_SECONDS)
         reason = f"answers {response.status_code}; check MNEMOLOG_KAFKA_USER, _PASSWORD and _OAUTH_SCOPE"
     except httpx2.HTTPError as error:
-        reason = f"cannot be reached: {error!r}"
+        reason = f"cannot be reached: {error!r}; check that URL and the network"
     except (ValueError, KeyError, TypeError):
-        reason = "answers without an access_token"
+        reason = "answers without an access_token; it must be the provider's token endpoint"
     message = f"MNEMOLOG_KAFKA_OAUTH_URL {reason}"
     raise Unavailable(message)
 
@@ -123,7 +123,10 @@ def sign_for_msk(settings: Settings) -> tuple[str, float]:
     try:
         token, expires_at_ms = MSKAuthTokenProvider.generate_auth_token(settings.kafka_aws_region)
     except Exception as error:  # noqa: BLE001 -- without credentials, the signer fails with an AttributeError
-        message = f"no AWS credentials could sign it ({type(error).__name__})"
+        message = (
+            f"no AWS credentials could sign it ({type(error).__name__}); give this process AWS credentials, such as a"
+            " role or AWS_PROFILE"
+        )
         raise Unavailable(message) from None
     # The signer gives the time of expiry, in milliseconds since the epoch.
     return token, expires_at_ms / 1_000 - time.time()

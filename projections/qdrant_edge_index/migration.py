@@ -106,7 +106,7 @@ def drop(pending: Path) -> None:
         with _lock_to_move(pending):
             shutil.rmtree(pending)
     except OSError as error:
-        message = f"the vector index in {pending} cannot be removed: {error.strerror}"
+        message = f"the vector index in {pending} cannot be removed: {error.strerror}; check its owner and permissions"
         raise Unavailable(message) from error
 
 
@@ -119,4 +119,6 @@ def drop_forgotten(folder: Path) -> None:
                 drop(pending)
                 _log.info("deleted the vector index in %s, which no server has taken over", pending)
         except (OSError, Unavailable) as error:
-            _log.warning("an unused vector index could not be deleted: %s", error)
+            _log.warning(
+                "an unused vector index could not be deleted: %s; `mnemolog vectors migrate --drop` deletes it", error
+            )

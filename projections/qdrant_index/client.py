@@ -247,5 +247,7 @@ def _check_version(version: str) -> None:
     match = re.match(r"(\d+)\.(\d+)", version)
     if match is None or tuple(map(int, match.groups())) < _OLDEST_VERSION:
         oldest = ".".join(map(str, _OLDEST_VERSION))
-        message = f"Qdrant {version} is too old: mnemolog needs conditional writes, which {oldest} introduced"
+        message = (
+            f"Qdrant {version} is too old: mnemolog needs conditional writes, which {oldest} introduced; upgrade Qdrant"
+        )
         raise Unavailable(message)

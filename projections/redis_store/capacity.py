@@ -132,7 +132,11 @@ class StoreCapacity:
             self._is_stalled = await self._wire.ask(("EXISTS", self._stall_key)) == [1]
         except Unavailable as error:
             if not self._has_warned:
-                _log.warning("cannot check how full the state store is: %s", error)
+                _log.warning(
+                    "cannot check how full the state store is: %s; this will be retried. If it lasts, check that"
+                    " Redis is reachable and allows INFO",
+                    error,
+                )
             self._has_warned = True
             self._valid_until = time.monotonic() + _BACKOFF_SECONDS
         else:

@@ -61,7 +61,11 @@ class FitnessCheck:
             if not isinstance(error.__cause__, ResponseError):
                 raise
             if not self._has_warned:
-                _log.warning("cannot check whether Redis evicts keys, because it refuses INFO: %s", error)
+                _log.warning(
+                    "cannot check whether Redis evicts keys, because it refuses INFO: %s; allow INFO, or make sure"
+                    " that maxmemory-policy is noeviction",
+                    error,
+                )
             self._has_warned = True
             return
 

@@ -88,7 +88,9 @@ class _ExitWatchdog:
     def _end_process(self) -> None:
         for task in asyncio.all_tasks(self._loop):
             _log.critical("this task did not stop: %r", task)
-        _log.critical("the process did not stop within %g s, and is being killed", self._seconds)
+        _log.critical(
+            "the process did not stop within %g s, and is being killed; it is safe to start it again", self._seconds
+        )
         os._exit(1)
 
 
@@ -110,7 +112,10 @@ class _HostedService(Service):
         except asyncio.CancelledError:
             raise
         except Exception:
-            _log.exception("%s failed, so the process exits", type(self._hosted).__name__)
+            _log.exception(
+                "%s failed, so the process exits; fix the cause in the traceback, then start it again",
+                type(self._hosted).__name__,
+            )
             self._watchdog.begin()
             raise
 

@@ -67,7 +67,8 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
             _log.warning(
-                "%s does not exist, or this user may not see it: an erasure misses the events that wait there",
+                "%s does not exist, or this user may not see it: an erasure misses the events that wait there; run"
+                " `mnemolog topics create`, or check the ACLs",
                 cluster.topic(INBOX),
             )
             return {}

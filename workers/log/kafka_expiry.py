@@ -31,7 +31,10 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
             ends |= {tp: first.offset for tp, first in later.items() if first is not None}
     except KafkaError as error:
-        message = f"{cluster.topic(topic)} did not return its offsets: {error!r}"
+        message = (
+            f"{cluster.topic(topic)} did not return its offsets: {error!r}; check the brokers, and run `mnemolog"
+            " topics check`"
+        )
         raise Unavailable(message) from error
     finally:
         await close_quietly(consumer.stop)
@@ -59,7 +62,10 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
             await admin.start()
             await admin.delete_records(deletions)
         except KafkaError as error:
-            message = f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}"
+            message = (
+                f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}; check the brokers, and that this"
+                " user has the right Delete on that topic"
+            )
             raise Unavailable(message) from error
         finally:
             await close_quietly(admin.close)

@@ -41,7 +41,10 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
             for records in (await consumer.getmany(timeout_ms=500)).values():
                 yield records
     except KafkaError as error:
-        message = f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}"
+        message = (
+            f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}; check the brokers, and that this"
+            " user may read that topic"
+        )
         raise Unavailable(message) from error
     finally:
         await close_quietly(consumer.stop)

@@ -136,7 +136,11 @@ class CheckpointThread:
                     self._checkpoint(database, locking)
                 except (sqlite3.OperationalError, OSError) as error:
                     # The next commit will meet the same error and report it to its caller.
-                    _log.warning("the write-ahead log cannot be checkpointed now: %s", error)
+                    _log.warning(
+                        "the write-ahead log cannot be checkpointed now: %s; if this lasts, check the disk and its"
+                        " free space",
+                        error,
+                    )
         except sqlite3.DatabaseError as error:
             self.damage = error
 

@@ -183,7 +183,10 @@ class KafkaUsage:
                 records = (await consumer.getmany(tp, timeout_ms=_POLL_MS)).get(tp, ())
                 silent_seconds = 0.0 if records else silent_seconds + _POLL_MS / 1_000
                 if silent_seconds > _SILENCE_SECONDS:
-                    message = f"{self._topic} partition {partition} has not answered for {_SILENCE_SECONDS:.0f} s"
+                    message = (
+                        f"{self._topic} partition {partition} has not answered for {_SILENCE_SECONDS:.0f} s; check the"
+                        " brokers"
+                    )
                     raise Unavailable(message)
                 for record in records:
                     take(record)
@@ -211,7 +214,10 @@ def _take_record(
     try:
         record = decode_usage(key.decode(), value)
     except (Malformed, UnicodeError):  # The error may quote the record.
-        _log.warning("skipped a usage record that cannot be read, at offset %d", fetched.offset)
+        _log.warning(
+            "skipped a usage record that cannot be read, at offset %d; check who else writes to that topic",
+            fetched.offset,
+        )
         return
     if any(selection.fits(record) for selection in selections):
         latest_records[key] = record
@@ -231,4 +237,4 @@ def _take_use(key: bytes | None, value: bytes | None, last_uses: dict[bytes, Las
                 return
             case _:
                 pass
-    _log.warning("skipped a credential's last use that cannot be read")
+    _log.warning("skipped a credential's last use that cannot be read; check who else writes to that topic")

@@ -71,7 +71,9 @@ async def move(old: PartitionedLog, new: PartitionedLog, on_progress: OnProgress
             if new_extent.heads.get(slot) != extent.heads.get(slot)
         )
         message = (
-            f"the heads of {len(differing_slots)} slots differ from the old log, for example slot {differing_slots[0]}"
+            f"the heads of {len(differing_slots)} slots differ from the old log, for example slot"
+            f" {differing_slots[0]}: the copy is not exact. Keep using the old topics, and check them with `mnemolog"
+            " audit verify`"
         )
         raise Corrupt(message)
     return extent.facts
@@ -243,7 +245,10 @@ def _check_export(folder: Path, partitions: int, heads: dict[int, tuple[int, str
     if not differences.count and computed_heads != heads:
         differences.wrong("its facts do not match the heads in its manifest")
     if differences.count:
-        message = f"the export is inconsistent: {differences.said[0]}"
+        message = (
+            f"the export is inconsistent: {differences.said[0]}; check its source with `mnemolog audit verify`, and"
+            " export again"
+        )
         raise Corrupt(message)
 
 

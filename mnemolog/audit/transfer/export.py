@@ -48,7 +48,10 @@ def parsed_manifest(form: str, build: Callable[..., AnyManifest], raw: bytes) ->
             return build(**fields)
     except (ValueError, TypeError, KeyError, AttributeError, Malformed):
         kind = "unknown"
-    message = f"the manifest has the format {kind}; this version reads {form}"
+    message = (
+        f"the manifest has the format {kind}; this version reads {form}. Check the path, or use the version of"
+        " mnemolog that wrote it"
+    )
     raise Malformed(message)
 
 
@@ -165,7 +168,9 @@ def read(folder: Path) -> Iterator[FactRecord]:
                 key = fact_key(headers["stream"], int(headers["version"]))
                 yield FactRecord(key, headers, document["value"].encode())
             except (ValueError, TypeError, KeyError, AttributeError) as error:
-                message = f"line {number} of {FACTS} is not a fact"
+                message = (
+                    f"line {number} of {FACTS} is not a fact; use an intact copy, or run `mnemolog audit export` again"
+                )
                 raise Malformed(message) from error
 
 
@@ -184,10 +189,16 @@ def open_export(folder: Path) -> ExportManifest:
             while block := file.read(1 << 20):
                 digest.update(block)
     except OSError as error:
-        message = f"{folder} is not a complete export: {error.strerror} ({Path(str(error.filename)).name})"
+        message = (
+            f"{folder} is not a complete export: {error.strerror} ({Path(str(error.filename)).name}); name the folder"
+            " that `mnemolog audit export` wrote"
+        )
         raise Malformed(message) from error
     if digest.hexdigest() != manifest.sha256:
-        message = f"{FACTS} was changed: its SHA-256 is not the one in the manifest"
+        message = (
+            f"{FACTS} was changed: its SHA-256 is not the one in the manifest; use an intact copy, or run `mnemolog"
+            " audit export` again"
+        )
         raise Malformed(message)
     return manifest
 

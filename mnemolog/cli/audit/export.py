@@ -53,7 +53,7 @@ async def _resolve_selection(audit_log: AuditLog, criteria: dict[str, str]) -> C
     is_selected: Chosen = subject.wants
     if "agent" in criteria or "invoker" in criteria:
         if not {"tenant", "agent", "invoker"} <= criteria.keys() or "stream" in criteria:
-            message = "an owner is a --tenant, an --agent and an --invoker, without --stream"
+            message = "to export one owner, give all of --tenant, --agent and --invoker, and leave out --stream"
             raise BadConfiguration(message)
         subject = AuditSubject(owner=(criteria["tenant"], criteria["agent"], criteria["invoker"]))
         records = await collect_records(audit_log.log, subject.partitions(audit_log.partitions), subject.wants)

@@ -67,7 +67,7 @@ def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
             return _list_archive(path, archives)
         return [describe_file(path, named=True)]
     except OSError as error:
-        message = f"{error.filename or path} cannot be read: {error.strerror}"
+        message = f"{error.filename or path} cannot be read: {error.strerror}; check its path and permissions"
         raise Unavailable(message) from error
 
 
@@ -129,7 +129,7 @@ def _list_inner_archive(
     archive = archives.enter_context(_open_archive(lambda: _InnerArchive(outer.open(member)), label))
     members = sorted(archive.infolist(), key=lambda member: member.header_offset)
     if any(first.header_offset + first.compress_size >= second.header_offset for first, second in pairwise(members)):
-        message = f"{label} is damaged: its files overlap"
+        message = f"{label} is damaged: its files overlap; download it again"
         raise Malformed(message)
     return [
         file for file in _describe_members(archive, label, members) if PurePath(file.label).match("conversations*.json")

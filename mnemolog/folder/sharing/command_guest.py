@@ -73,7 +73,7 @@ class CommandGuest:
             tenant.encode()
             body = json.dumps(arguments, ensure_ascii=False).encode()
         except UnicodeEncodeError:
-            message = "a name on the command line is not UTF-8"
+            message = "a name on the command line is not UTF-8; check the encoding of your terminal or script"
             raise BadConfiguration(message) from None
         call = Call(operation, tenant, str(uuid.uuid4()) if key is None else key, body, on_progress=on_progress)
         result = require_result(await self._lease.asend(call))

@@ -47,7 +47,7 @@ async def token(call: Call) -> Response:
     except (ServiceError, ValueError):
         return _refuse("invalid_request", "the body must be a short form, percent-encoded UTF-8")
     if any(len(values) > 1 for values in form.values()):
-        return _refuse("invalid_request", "a parameter is given more than once")
+        return _refuse("invalid_request", "a parameter is given more than once; send each once")
     grant = form.get("grant_type", [""])[0]
     if not grant:
         return _refuse("invalid_request", "grant_type is missing; send grant_type=client_credentials")
@@ -72,12 +72,19 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         tenant = resolve_token_tenant(client, hosts[0] if hosts else "") if len(hosts) <= 1 else None
         if tenant is None:
             return _refuse(
-                "invalid_client", "the host of this request names no tenant that this client may act for", 401
+                "invalid_client",
+                "the host of this request names no tenant that this client may act for; use the address of the"
+                " client's identity zone, or of one of its subscribers",
+                401,
             )
         call.services.logins.record_use(tenant, f"client/{client['id']}")
         return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
     call.gateway.refusals.record_refusal(call.request)
-    return _refuse("invalid_client", "the client is unknown, or its secret is wrong", 401)
+    return _refuse(
+        "invalid_client",
+        "the client is unknown, or its secret is wrong; check both, or create a client with `mnemolog clients create`",
+        401,
+    )
 
 
 def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator[ClientCredentials]:

@@ -188,7 +188,9 @@ class IssuerLogin:
         principal = oidc.read_principal(issuer, claims)
         if isinstance(principal, oidc.Invalid):
             _log.warning(
-                "somebody signed in at the issuer, but cannot be let in by the %s: %s", claims_source, principal.why
+                "somebody signed in at the issuer, but cannot be let in by the %s: %s; see docs/operate/identity.md",
+                claims_source,
+                principal.why,
             )
             raise Problem(Failure.UNAUTHENTICATED, _MISSING_CLAIMS)
         if oidc.claim(claims, issuer.roles) is None:
@@ -223,7 +225,9 @@ def _encode_base64(raw: bytes) -> str:
 
 def _refuse_answer(reason: str) -> ServiceError:
     """Log why the issuer's response is rejected, and return the error to raise."""
-    _log.warning("somebody could not sign in at the issuer: %s", reason)
+    _log.warning(
+        "somebody could not sign in at the issuer: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
+    )
     return Problem(Failure.UNAUTHENTICATED, _INVALID_ANSWER)
 
 

@@ -86,7 +86,10 @@ class TurnWriter:
             (stored_id, repair_text(message.text)) for message, stored_id in stored if message.text
         )
         if self.turn.get("message_id") in self.gone_ids:
-            _log.warning("the question of this run was undone or erased, so the model gets a placeholder")
+            _log.warning(
+                "the question of this run was undone or erased, so the model gets a placeholder; start a new run to"
+                " ask again"
+            )
             self.turn["must_store_question"] = False
             self.turn["question"] = None
 

@@ -39,7 +39,10 @@ def read_key(file: Path) -> HeadKey:
         message = f"{file} is not an auditor's key: there is no such file; {_HOW_TO_MAKE}"
         raise BadConfiguration(message) from None
     except (OSError, ValueError, Malformed) as error:
-        message = f"{file} is not an auditor's key, 32 bytes in hex: {error}"
+        message = (
+            f"{file} is not an auditor's key, 32 bytes in hex: {error}; name the key file that `mnemolog audit sign`"
+            " created"
+        )
         raise BadConfiguration(message) from None
 
 

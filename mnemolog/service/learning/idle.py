@@ -88,7 +88,12 @@ class IdleLearning:
             await self._learn(conversation, before)
         except ServiceError as error:
             backoff.record_failure(error.retry_after or 0)
-            _log.warning("a conversation of %s waits for %d s: %s", conversation.tenant, backoff.seconds, error)
+            _log.warning(
+                "learning from a conversation of %s has failed, and is retried in %d s: %s",
+                conversation.tenant,
+                backoff.seconds,
+                error,
+            )
             return error.reason is not Failure.AWAY
         except Unavailable:
             backoff.record_failure()

@@ -115,5 +115,5 @@ class TokenBudget:
         try:
             await self._bus.send(Context(Principal(tenant, _ACTOR)), command)
         except ServiceError as error:
-            _log.warning("%d tokens of %s are not in the log yet: %s", tokens, tenant, error)
+            _log.warning("%d tokens of %s are not in the log yet: %s; they are recorded later", tokens, tenant, error)
             self._unlogged[tenant] += tokens

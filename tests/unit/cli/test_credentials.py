@@ -117,7 +117,7 @@ def test_revoking_an_unknown_credential_fails(run: Run, data: Path) -> None:
     """An unknown id is named; one that two tenants have needs the tenant; another tenant's does not count."""
     begin(data)
     said = run("clients", "revoke", "nobody")
-    assert said == (1, "", "mnemolog: clients: there is none with the id nobody\n")
+    assert said == (1, "", "mnemolog: clients: there is none with the id nobody; check the id and --tenant\n")
     assert run("tokens", "revoke", "nobody").code == 1
     for tenant in ("acme", "globex"):
         run("clients", "create", "--tenant", tenant, "--id", "sb")

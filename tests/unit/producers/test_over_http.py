@@ -164,7 +164,7 @@ def test_a_long_retry_is_logged_once_per_request(
             fake.script = [refuse(503, "starting")] * refusals
             assert agent.outcome(add(agent)).command.startswith("c-")
             told = [record.getMessage() for record in caplog.records if record.name == over_http.__name__]
-            assert told == [f"waiting for the server: {fake.url} answers 503: starting"] * said
+            assert told == [f"waiting for the server: {fake.url} answers 503: starting; retrying"] * said
 
 
 def test_after_the_retry_timeout_the_receipt_and_the_flush_raise(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
