@@ -168,6 +168,8 @@ class Files:
                 return Reply(calls=[*map(json.dumps, calls)])
             case {"answer": str(answer)}:
                 return Reply(answer)
+            case _:
+                pass
 
         steps = [f"YOU CALLED: {step.arguments}\n{step.result}" for steps in reading.rounds for step in steps]
         offer = ["You may call the tool."] if reading.may_call else []

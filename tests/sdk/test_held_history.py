@@ -1,5 +1,6 @@
 """`sync` keeps a conversation in step with the history that a program holds, on each runtime."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -186,7 +187,8 @@ def test_results_in_a_message_of_the_user_are_steps(talk, call_ids):
     talk.sync([{**message, "ref": str(place)} for place, message in enumerate(history)], store=True)
     assert [message.role for message in talk.messages()] == ["user", "assistant", "tool", "assistant"]
     assert sync(talk, history) == ["stored"] * 4
-    assert str(talk.begin_turn("Number?", window=8_000).messages).count("track({}) returned: ZX81") == len(call_ids)
+    prompt = talk.begin_turn("Number?", window=8_000).messages[0]["content"]
+    assert len(re.findall(r'track\({}\) returned: "?ZX81', prompt)) == len(call_ids)
 
 
 def test_a_history_that_cannot_be_followed_is_refused(talk):

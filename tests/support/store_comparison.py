@@ -28,7 +28,10 @@ async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, par
         for name in memory._lists.get(p, {}):
             assert list(await redis.offsets(p, name, limit=10_000)) == list(await memory.offsets(p, name, limit=10_000))
         keys += len(memory._lists.get(p, {})) + bool(indexes)  # lists of offsets, and the directory of indexes
-    assert len(await corner.keys()) == keys > partitions
+
+    # A long index is queued for a block of the search cache, which is no part of the views.
+    stored = [key for key in await corner.keys() if not key.endswith(":block-queue")]
+    assert len(stored) == keys > partitions
 
 
 async def same_answers(redis: StoreQueries, memory: StoreQueries) -> None:

@@ -94,11 +94,11 @@ def test_a_spaces_unknown_model_stops_only_its_owner(app, model):
     tenant = uuid.uuid4().hex
     ann, bob = app.connect(tenant, "ann"), app.connect(tenant, "bob")
     for _ in range(20):
-        have_extracted(ann, "ann", llmModelName="smal")
+        have_extracted(ann, "ann", llmModelName="missing")
     have_extracted(bob, "bob")
 
     until(lambda: expect(bob("GET", "/memories"))["items"])
-    assert sum(body["model"] == "smal" for _, body in model.asked) < 20
+    assert sum(body["model"] == "missing" for _, body in model.asked) < 20
 
 
 def list_turns(due, more):
