@@ -158,7 +158,12 @@ ROUTES: Mapping[str, Route] = {
         "conversations_look_up",
         "Run a model's call of the tool `context`: search the person's memory for more than the turn has",
         errors=(404,),
-        example={"user": "ann", "call": "call_1", "arguments": {"query": "allergies"}, "given": []},
+        example={
+            "user": "ann",
+            "call": "call_1",
+            "arguments": {"query": "allergies"},
+            "given": [{"id": "01a1ee87-3225-8d15-88a0-69c642f62c9f", "version": 1}],
+        },
     ),
     "turns.sync": Route(
         "POST",

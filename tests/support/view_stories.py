@@ -13,6 +13,7 @@ from mnemolog.client import (
     Invalid,
     NotAllowed,
     NotFound,
+    ToolCall,
     requests,
 )
 from mnemolog.client.asynchronous import borrow_memory
@@ -28,6 +29,11 @@ def add_result(view, of):
         call = {"id": "dig", "type": "function", "function": {"name": "dig", "arguments": "{}"}}
         chat.finish_turn(of.turn, {"role": "assistant", "tool_calls": [call]})
     return chat.add_results(of.turn, {"dig": "Nothing."})
+
+
+def look_up(view, of):
+    call = ToolCall(id="look", name="context", arguments='{"query": "treasure"}')
+    return view.conversation("chat").look_up(of.turn, call)
 
 
 BY_ID = {
@@ -47,6 +53,7 @@ BY_ID = {
     "Conversation.delete_message": lambda view, of: view.conversation("chat").delete_message(of.answer.id),
     "Conversation.finish_turn": lambda view, of: view.conversation("chat").finish_turn(of.turn, "Here."),
     "Conversation.add_results": add_result,
+    "Conversation.look_up": look_up,
     "Conversation.regenerate": lambda view, of: view.conversation("chat").regenerate(of.answer.id).finish("Here."),
 }
 """Another person's id is missing."""

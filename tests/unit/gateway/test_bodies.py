@@ -59,7 +59,7 @@ def test_a_body_with_a_declared_or_evident_encoding_is_decoded(raw: bytes, heade
         (zipped(TEXT.encode())[:-9], {"content_encoding": "gzip"}, 400, "the body is not gzip"),
         (b"", {"content_encoding": "gzip"}, 400, "the body is not gzip"),
         (zipped(bytes(64 << 20)), {"content_encoding": "gzip"}, 400, "longer than"),
-        (TEXT.encode(), {"content_type": "application/json; charset=klingon"}, 415, "'klingon' is not known"),
+        (TEXT.encode(), {"content_type": "application/json; charset=klingon"}, 415, "'klingon' is not supported"),
         ('{"content": "café"}'.encode("latin-1"), {}, 400, "line 1 is not UTF-8"),
         (zipped(TEXT.encode()), {}, 400, "compressed with gzip"),
     ],

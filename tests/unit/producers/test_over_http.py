@@ -168,12 +168,12 @@ def test_a_long_retry_is_logged_once_per_request(
 
 
 def test_after_the_retry_timeout_the_receipt_and_the_flush_raise(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The error says that the command may have been taken all the same."""
+    """The error says that the command may have been stored anyway."""
     monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503, "away")] * 4
     with Publisher(fake.url) as agent:
         lost = add(agent, "k")
-        with pytest.raises(Away, match=r"503: away.*k, may have been taken all the same"):
+        with pytest.raises(Away, match=r"503: away.*k, may have been stored anyway"):
             lost.placed()
         with pytest.raises(NotPublished) as error:
             agent.flush()

@@ -167,7 +167,7 @@ def test_a_signing_key_is_rejected_over_http(tmp_path: Path) -> None:
     """There the server does, and a key would be a mistake."""
     file = tmp_path / "key.json"
     file.write_text(json.dumps(document()))
-    with pytest.raises(Invalid, match="signing: options of Kafka"):
+    with pytest.raises(Invalid, match="signing: these options are for Kafka"):
         Publisher("http://127.0.0.1:1", token="t", signing=file)
 
 

@@ -182,7 +182,7 @@ def test_an_answer_tells_how_many_memories_are_not_indexed_yet() -> None:
         }
         # Only the refusal gets a short wait, because that also limits the embedding of the query on a thread.
         memories.search = ScopedSearch(memories.store, memories.vectors, Angles(), memories.wait_indexed, wait=0.1)
-        with pytest.raises(Unavailable, match="behind"):
+        with pytest.raises(Unavailable, match="not caught up"):
             await memories.ask("0 fresh", strict=True)
         assert (await memories.ask("0 fresh", mode="words", strict=True)).waiting == 0
 

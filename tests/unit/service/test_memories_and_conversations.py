@@ -115,7 +115,7 @@ def test_a_whole_number_is_the_name_of_its_digits(call):
         ("memories.add", {"userId": "ann", "text": "a"}, "did you mean `user`"),
         ("memories.search", {"user": "ann", "query": "a", "top_k": 1}, "did you mean `limit`"),
         ("memories.add_many", {"memories": [{"text": "a", "metdata": {}}]}, "did you mean `metadata`"),
-        ("memories.add_many", {"memories": [{"text": "a"}]}, "memories.0.user: say whose"),
+        ("memories.add_many", {"memories": [{"text": "a"}]}, "memories.0.user: is required"),
         ("conversations.append", {**CHAT, "messages": [{"role": "user", "txt": "a"}]}, "did you mean `text`"),
         ("memories.add", dict.fromkeys(map(str, range(1_000))), "only these fields: user"),
         ("memories.page", {"": 1}, "no such field"),

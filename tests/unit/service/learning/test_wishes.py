@@ -87,7 +87,8 @@ def test_a_wish_reaches_any_prompt_and_the_tag_explains_it(person):
 def test_a_program_tells_wishes_from_its_pins_and_can_end_them(person):
     person.add("Ann cannot swim.", pinned=True)
     say(person, "1", "Answer in French, and be brief.")
-    own, french, brief = person.list(pinned=True)
+    own, *wishes = person.list(pinned=True)
+    french, brief = sorted(wishes, key=lambda wish: wish.text == BRIEF)  # One reading gives both the same timestamp.
     assert (own.kind, french.kind, brief.kind) == ("fact", "wish", "wish")
 
     person.update(french.id, pinned=False)
