@@ -1,7 +1,8 @@
 """The state of one partition: recent changes in memory, the rest in a snapshot that can be rebuilt.
 
 1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
-2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams are cached.
+2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams and the
+   groups of messages are cached.
 3. The state contains no caller's text. Where decisions only compare texts, it has a *mark*: a 16-byte HMAC under a
    random key of the snapshot. Only the cache of marks holds names, in memory and until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
@@ -20,6 +21,7 @@ from mnemolog.domain.values.records import Position
 LACKS_UNDOS = b"lacks undos"
 """A key of a migrated snapshot, until it has the undo of each withdrawn message."""
 _HOT_STREAMS = 20_000
+_HOT_MESSAGES = 20_000
 _CACHED_MARKS = 4_096
 _EMPTY_SLOT = Slot(0, 0)
 _MIN_FETCH_ROWS = 50
@@ -135,6 +137,7 @@ class State:
         self._slots = snapshot.slots()
         self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
+        self._hot_groups: dict[str, str] = {}
 
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
@@ -207,8 +210,22 @@ class State:
         return self._new.keys[mark] if mark in self._new.keys else self._snapshot.key(mark)
 
     def group_of(self, message: str) -> str | None:
-        """Return the stream of the message group that has a message, or None."""
-        return self._new.groups[message] if message in self._new.groups else self._snapshot.group_of(message)
+        """Return the stream of the message group that has a message, or None.
+
+        It is cached, since each reply of a turn names the same question and sources. A miss is not cached,
+        because its `message` may be any text of a caller.
+        """
+        if message in self._new.groups:
+            return self._new.groups[message]
+        if message in self._hot_groups:
+            return self._hot_groups[message]
+
+        group = self._snapshot.group_of(message)
+        if group is not None:
+            if len(self._hot_groups) >= _HOT_MESSAGES:
+                self._hot_groups.clear()
+            self._hot_groups[message] = group
+        return group
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
         """Return the time and token count of an event, or None."""
@@ -386,6 +403,8 @@ class State:
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
         self._hot.update(self._new.streams)
+        for message in self._new.groups:
+            self._hot_groups.pop(message, None)
 
         self._new = empty_delta()
         # These owners may have rows in the snapshot now, so the cached empty answer no longer holds.

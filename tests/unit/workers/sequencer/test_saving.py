@@ -204,3 +204,19 @@ def test_guarantee_7_an_erased_digest_leaves_the_files_within_five_seconds(parti
         assert partition.has_bytes(kept.digest)
 
     asyncio.run(story())
+
+
+def test_a_cached_message_is_gone_once_its_erasure_is_saved(partition):
+    async def story():
+        sequencing = partition.create_loop()
+        await sequencing.start()
+        added = await partition.decide(sequencing, *messages(2))
+        identifier = decode_fact(added.facts[0]).subject.removeprefix("message/")
+        sequencing.save()
+        assert sequencing.state.group_of(identifier)
+
+        await partition.decide(sequencing, sample_commands.delete_message(identifier))
+        sequencing.save()
+        assert sequencing.state.group_of(identifier) is None
+
+    asyncio.run(story())
