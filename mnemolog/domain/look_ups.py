@@ -30,6 +30,8 @@ _BUDGET, _WHOLE_BUDGET = 1_000, 2_500
 
 NOT_STORED = "[recalled text, which is not stored here; look again if you need it]"
 NOTHING_FOUND = "Nothing was found beyond what you already have."
+NOTHING_ADDED = "[nothing that was new at the time; look again if you need it]"
+"""Stands for `NOTHING_FOUND` and `GIVEN_FULL` in later prompts, which do not have what that attempt had."""
 GIVEN_FULL = "No further look-up is possible in this turn. Answer with what you have."
 MOST_TEXT_CHARACTERS = 500_000
 """What a request can carry beside a reply. A text that is left out counts as repeated once it is erased."""

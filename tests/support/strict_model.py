@@ -15,7 +15,7 @@ from tests.support.web import served
 
 ANSWER, WORDS = "Your refund is on its way.", "One moment."
 REASONING, SIGNATURE = "The order matters.", "c2lnbmVk" * 40
-ARGUMENTS = '{"order": 7}'
+ARGUMENTS, LOOK_UP = '{"order": 7}', '{"query": "packing list", "whole": true}'
 _STEPS = {"lost in transit": "track_order", "is paid": "refund_order"}
 """For each result that the model needs, the tool that it calls."""
 
@@ -24,6 +24,7 @@ class StrictModel:
     def __init__(self):
         self.url, self.requests, self.rejections = "", [], []
         self.id_suffix = ""
+        self.steps = _STEPS
 
     def answer(self, request):
         body = json.loads(request.said())
@@ -36,7 +37,7 @@ class StrictModel:
             request.reply(json.dumps({"error": {"message": repr(error)}}).encode(), 400)
             return
 
-        tool = next((name for result, name in _STEPS.items() if result not in json.dumps(body)), None)
+        tool = next((name for result, name in self.steps.items() if result not in json.dumps(body)), None)
         whole, events = script(tool, f"call_{uuid.uuid4().hex}{self.id_suffix}")
         with suppress(ConnectionError):
             if body.get("stream"):
@@ -54,6 +55,10 @@ def serve_strict_model():
 
 def _format_event(event):
     return (f"event: {event['type']}\n" if "type" in event else "") + f"data: {json.dumps(event)}\n\n"
+
+
+def _get_arguments(tool):
+    return LOOK_UP if tool == "context" else ARGUMENTS
 
 
 def _halve(text):
@@ -89,8 +94,8 @@ def _check_chat(body):
     _check_alternation([role == "assistant" for role in roles])
 
 
-def _make_chat_call(tool, call_id, arguments=ARGUMENTS):
-    function = {"name": tool, "arguments": arguments}
+def _make_chat_call(tool, call_id, *, is_begun=False):
+    function = {"name": tool, "arguments": "" if is_begun else _get_arguments(tool)}
     return {"id": call_id, "type": "function", "function": function, "extra_content": {"signature": SIGNATURE}}
 
 
@@ -100,8 +105,9 @@ def _script_chat(tool, call_id):
     if tool:
         message |= {"reasoning_content": REASONING, "tool_calls": [_make_chat_call(tool, call_id)]}
         deltas[1:1] = [{"reasoning_content": piece} for piece in _halve(REASONING)]
-        deltas.append({"tool_calls": [{"index": 0, **_make_chat_call(tool, call_id, "")}]})
-        deltas += [{"tool_calls": [{"index": 0, "function": {"arguments": piece}}]} for piece in _halve(ARGUMENTS)]
+        deltas.append({"tool_calls": [{"index": 0, **_make_chat_call(tool, call_id, is_begun=True)}]})
+        pieces = _halve(_get_arguments(tool))
+        deltas += [{"tool_calls": [{"index": 0, "function": {"arguments": piece}}]} for piece in pieces]
 
     head, end = {"id": "1", "created": 1, "model": "any"}, {"finish_reason": "tool_calls" if tool else "stop"}
     choices = [*({"index": 0, "delta": delta} for delta in deltas), {"index": 0, "delta": {}, **end}]
@@ -176,7 +182,7 @@ def _make_blocks(tool, call_id):
     return [
         {"type": "thinking", "thinking": REASONING, "signature": SIGNATURE},
         {"type": "text", "text": WORDS},
-        {"type": "tool_use", "id": call_id, "name": tool, "input": json.loads(ARGUMENTS)},
+        {"type": "tool_use", "id": call_id, "name": tool, "input": json.loads(_get_arguments(tool))},
     ]
 
 
@@ -185,7 +191,7 @@ def _cut_block(block):
     if block["type"] == "text":
         return {**block, "text": ""}, [{"type": "text_delta", "text": piece} for piece in _halve(block["text"])]
     if block["type"] == "tool_use":
-        pieces = _halve(ARGUMENTS)
+        pieces = _halve(_get_arguments(block["name"]))
         return {**block, "input": {}}, [{"type": "input_json_delta", "partial_json": piece} for piece in pieces]
     deltas = [{"type": "thinking_delta", "thinking": piece} for piece in _halve(REASONING)]
     return {**block, "thinking": "", "signature": ""}, [*deltas, {"type": "signature_delta", "signature": SIGNATURE}]

@@ -182,7 +182,7 @@ def test_a_plan_stays_with_its_person_whoever_applies_it(memory, view, ann, bob)
 
 def test_an_import_stays_with_its_person(memory, view, ann, bob, tmp_path):
     export = memory.export(user=bob.user)
-    with pytest.raises(NotAllowed):
+    with pytest.raises(NotAllowed, match="set `user` to"):
         view.import_person(export)
     assert view.import_person(export, user=ann.user, agent="copy").messages == 3
     assert [entry.id != bob.entry.id for entry in view.list(agent="copy")] == [True]

@@ -89,11 +89,18 @@ def test_a_call_is_offered_with_the_arguments_that_its_model_wrote(talk, argumen
         assert talk.regenerate(turn.question.id).calls == turn.calls
 
 
-def test_an_oversized_call_leaves_the_arguments_of_the_others(talk):
+def test_an_oversized_call_is_never_offered_and_in_a_history_leaves_the_arguments_of_the_others(url, talk, tenant):
     inputs = {"c1": {"text": "a line " * 150_000}, "c2": {"days": 365}}
+    reply = [{"type": "tool_use", "id": key, "name": "save", "input": value} for key, value in inputs.items()]
     turn = talk.begin_turn("Go.")
-    turn.finish([{"type": "tool_use", "id": key, "name": "save", "input": value} for key, value in inputs.items()])
-    assert [call.arguments for call in turn.calls] == ["{}", '{"days": 365}']
+    assert (turn.finish(reply).unfinished, turn.calls) == ("cut", [])
+
+    path = f"{url}/conversations/chat/turns/{turn.question.id}/answer"
+    httpx.post(path, json={"user": tenant, "answer": reply, "given": []}, trust_env=False).raise_for_status()
+    assert talk.regenerate(turn.question.id).calls == []
+
+    (step,) = talk.add_many([{"role": "assistant", "content": reply}])
+    assert [call.arguments for call in step.calls] == ["{}", '{"days": 365}']
 
 
 @pytest.mark.parametrize("call_id", ["c1", " ", "c" * 200_000], ids=["short", "blank", "long"])

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound
-from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_FOUND
+from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED, NOTHING_FOUND
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -98,12 +98,26 @@ def test_any_context_is_a_result_also_for_a_pickled_turn(memory, chat, source):
         chat.look_up(turn, chat.messages()[1].calls[0])
 
 
+def test_a_context_within_a_result_is_shown_and_given_but_not_stored(memory, chat, source):
+    turn = chat.begin_turn("How do I get in?", budget=0)
+    turn.finish(make_reply({}, name="search"))
+    found = memory.context("gate code")
+    stored = turn.add_result(turn.calls[0], {"status": "open", "found": [found]})
+    assert json.loads(stored.text) == {"status": "open", "found": [NOT_STORED]}
+    assert turn.messages[-1]["content"].startswith('{"status": "open"')
+    assert turn.messages[-1]["content"].endswith(found.text)
+    assert [given.id for given in turn.finish("Use the keypad.").given] == [source.id]
+
+
 def test_what_the_turn_has_is_left_out(memory, chat, source):
     memory.add("Lost the gate code once.", pinned=True)
     chat.begin_turn("Is a gate code safe?", budget=0).finish("A gate code is safe enough.")
     turn = chat.begin_turn("What is the gate code?")
     assert source.id in [item.id for item in turn.context.items]
     assert look_up(turn) == look_up(turn, {"query": "gate code", "whole": True}) == NOTHING_FOUND
+
+    prompt = chat.regenerate(turn.finish("It is 48213.").id, budget=0).messages[-1]["content"]
+    assert (prompt.count(NOTHING_ADDED), prompt.count(NOTHING_FOUND)) == (2, 0)
 
 
 def test_a_cut_answer_is_read_whole_by_quoting_it(memory, chat):

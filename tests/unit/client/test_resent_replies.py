@@ -136,3 +136,19 @@ def test_a_result_cannot_pass_for_a_block_and_is_stored_as_it_came(talk, result)
     assert "&lt;recalled" in sent
     assert "<recalled" not in sent
     assert "<recalled" in talk.messages()[-1].text
+
+
+def test_half_an_emoji_in_a_reply_is_repaired(talk):
+    reply = reply_as_claude({"type": "thinking", "thinking": "Cut \ud83d"}, {**USE, "input": {"note": "cut \ud83d"}})
+    assert resend(talk, reply)[0]["content"] == [
+        {"type": "thinking", "thinking": "Cut \ufffd"},
+        {**USE, "input": {"note": "cut \ufffd"}},
+    ]
+
+
+def test_two_streamed_calls_with_one_id_are_both_offered(talk):
+    first = {"type": "input_json_delta", "partial_json": '{"order": 7}'}
+    whole = {"type": "message_stop", "message": reply_as_claude({**USE, "input": {"order": 7}}, USE)}
+    turn = talk.begin_turn("Where are they?")
+    turn.finish([*stream_block(0, USE, first), *stream_block(1, USE), whole])
+    assert [call.arguments for call in turn.calls] == ['{"order": 7}', "{}"]

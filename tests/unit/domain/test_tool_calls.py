@@ -269,7 +269,8 @@ def test_a_call_with_broken_or_huge_arguments_or_a_long_id_is_still_a_call():
     broken = AIMessage("So.", invalid_tool_calls=[{"id": "a", "name": "track", "args": '{"ci', "error": None}])
     assert list_calls(prepare_reply(broken)["metadata"]) == [{"id": "a", "name": "track", "arguments": '{"ci'}]
     huge = {"type": "tool_use", "id": "a", "name": "write", "input": {"text": "so long " * 200_000}}
-    assert read_calls([{"type": "text", "text": "So."}, huge]) == [("a", "write", {})]
+    metadata = prepare_reply([{"type": "text", "text": "So."}, huge])["metadata"]
+    assert list_calls(metadata) == [{"id": "a", "name": "write", "arguments": "{}"}]
     long_id = "call__thought__" + "QUJD" * 100
     assert read_calls(next(make_chat("", [(long_id, "ring", {})]))) == [(long_id, "ring", {})]
 

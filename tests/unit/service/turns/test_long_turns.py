@@ -52,10 +52,19 @@ def test_calls_without_ids_of_their_own_stay_apart(talk, call_id):
     assert (str(retry.messages).count("returned: Fine."), retry.calls) == (9, [])
 
 
+def test_a_call_that_the_model_repeats_with_its_id_is_a_step_of_its_own(talk):
+    turn = talk.begin_turn("Poll.", idempotency_key="1")
+    for number in range(8):
+        turn.finish(call_tool("call_0"))
+        turn.add_result(turn.calls[0], f"State {number}.")
+    prompt = talk.begin_turn("Poll.", idempotency_key="1").messages[-1]["content"]
+    assert prompt.count('track({"order": 7}) returned: State') == 8
+
+
 def test_an_early_step_is_stored_once_however_late_its_retry(talk):
     turn = talk.begin_turn("Go.", idempotency_key="1")
     results = run_steps(turn, [f"c{number}" for number in range(9)])
-    assert run_steps(turn, ["c0", "c8"]) == [results[0], results[8]]
+    assert run_steps(talk.begin_turn("Go.", idempotency_key="1"), ["c0", "c8"]) == [results[0], results[8]]
     assert len(talk.messages(limit=100)) == 19
     with pytest.raises(Invalid, match="no call 'c9'"):
         talk.add_results(turn, {"c9": "Fine."})
