@@ -93,3 +93,8 @@ def test_each_pattern_names_a_file_that_exists():
     files = [path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")]
     for pattern in runpy.run_path(str(ROOT / "tests" / "selection.py"))["MEDIUM"]:
         assert any(re.match(pattern.partition("::")[0], file) for file in files), pattern
+
+
+def test_under_a_time_limit_what_is_never_cut_comes_first(tmp_path):
+    _, printed = run_suite(tmp_path, SUITE, "--minutes=60", "-v")
+    assert printed.index("test_medium PASSED") < printed.index("test_late PASSED")
