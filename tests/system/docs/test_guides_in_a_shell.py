@@ -83,11 +83,16 @@ def test_an_mcp_client_starts_the_configured_program(tmp_path, block):
     assert asyncio.run(list_over_mcp(stdio_client(program))) == ["The default person rows."]
 
 
-def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
+def test_the_first_start_on_a_new_folder_names_the_tenant_that_the_page_shows():
     serve, _, first_start, *_ = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()
+    with start_command(fill_in(serve, {"./memory": "./new"})) as lines:
+        assert wait_for_line(lines, "first start").strip() == first_start
+
+
+def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
+    serve = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()[0]
     assert read_programs("connect/sdks.md", "sh")[0] == f"{serve}\n"
     with start_command(serve) as lines:
-        assert wait_for_line(lines, "first start").strip() == first_start
         url, token = re.findall(r"=(\S+)", wait_for_line(lines, "MNEMOLOG_TOKEN="))
 
         (client,) = [program for program in read_programs("guide/users.md", "py") if SERVER in program]
