@@ -105,7 +105,8 @@ def rewrite_the_end(database: sqlite3.Connection, dice: random.Random) -> str:
 
 def edit_row(database: sqlite3.Connection, dice: random.Random) -> str:
     """Change, add or remove a field of a row."""
-    identifier, key, text = dice.choice(database.execute("SELECT id, key, fields FROM view_rows").fetchall())
+    plain_rows = "SELECT id, key, fields FROM view_rows WHERE json_valid(fields)"  # An answer's sources are packed.
+    identifier, key, text = dice.choice(database.execute(plain_rows).fetchall())
     fields = json.loads(text)
     name = dice.choice(sorted(fields))
     how = dice.choice(["change", "remove", "add"])
