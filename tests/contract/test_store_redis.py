@@ -485,7 +485,8 @@ async def test_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> No
 
 @pytest.mark.parametrize("server", SHARED)
 @settings(max_examples=scale_examples(8), deadline=None, suppress_health_check=[HealthCheck.too_slow])
-@example(seed=3718)  # one partition has no rows, and another an index that is queued for a block
+@example(seed=3718)
+@example(seed=304539)
 @given(seed=st.integers(0, 1 << 32))
 def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server: str, seed: int) -> None:
     """Four partitions: every row, index and count, every list that is merged over partitions, and not one key more."""

@@ -105,7 +105,7 @@ def rewrite_the_end(database: sqlite3.Connection, dice: random.Random) -> str:
 
 def edit_row(database: sqlite3.Connection, dice: random.Random) -> str:
     """Change, add or remove a field of a row."""
-    plain_rows = "SELECT id, key, fields FROM view_rows WHERE json_valid(fields)"  # An answer's sources are packed.
+    plain_rows = "SELECT id, key, fields FROM view_rows WHERE json_valid(fields)"  # Some ids may be packed.
     identifier, key, text = dice.choice(database.execute(plain_rows).fetchall())
     fields = json.loads(text)
     name = dice.choice(sorted(fields))

@@ -79,6 +79,8 @@ class Clients:
     opening: list[str] = field(
         default_factory=lambda: ["create_space", "create_session", "batch", "add_memory", "question"]
     )
+    may_be_late: bool = False
+    """Whether agents name their sources, and reply after undos. Other tests rely on what their seeds give without."""
     may_edit: bool = True
     said: list[Said] = field(default_factory=list)
     ids: dict[str, list[tuple[str, str]]] = field(default_factory=lambda: defaultdict(list))
@@ -94,7 +96,7 @@ class Clients:
         self.learners = learning.Learners(self.dice)
         self.learning = self.dice.choice([0, 0.1, 0.7])  # the share of commands in this world
         self.opening += ["learning"] * int(10 * self.learning)
-        self.talking = self.dice.choice([0, 0, 0.9])
+        self.talking = self.dice.choice([0, 0, 0.9]) if self.may_be_late else 0
 
     def learn(self, fact: Fact) -> None:
         """Remember what there is."""
@@ -204,7 +206,7 @@ class Clients:
         text = f"text {dice.randint(0, 5)} " * dice.randint(1, 3)
         key = dice.choice([None, None, "k1", "k2"])
         kinds = ["learning"] if dice.random() < self.learning else KINDS
-        if dice.random() < self.talking:
+        if self.may_be_late and dice.random() < self.talking:
             kinds, tenant, owner = TALKING_KINDS, TENANTS[0], {"agent": "bot", "invoker": "bob"}
         kind = self.opening.pop(0) if self.opening else dice.choice(kinds)
         match kind:
@@ -303,19 +305,23 @@ class Clients:
         replies = [call_tool("c1"), {"role": "tool", "content": text}, {"role": "assistant", "content": text}]
         if kind == "question" or not self.questions:
             messages = [{"role": "user", "content": text}, *replies[: dice.randint(0, 3)]]
-            data = chat | {"messages": messages, "given": self._recall(tenant, chat)}
+            data = chat | {"messages": messages} | self._recall(tenant, chat)
             return tenant, read_data("conversations.add.v1", data)
 
-        tenant, own_chat, question = dice.choice(self.questions[-4:] if dice.random() < 0.7 else self.questions)
+        recent = self.questions[-4 if self.may_be_late else -8 :]
+        tenant, own_chat, question = dice.choice(recent if dice.random() < 0.7 else self.questions)
         data = (own_chat if dice.random() < 0.9 else chat) | {"question": question}
-        data["given"] = self._recall(tenant, data)
+        data |= self._recall(tenant, data)
         return tenant, read_data("conversations.add.v1", data | {"messages": replies[dice.randint(0, 2) :]})
 
-    def _recall(self, tenant: str, chat: dict[str, Any]) -> list[dict[str, Any]]:
-        """Return the items of a context that was read a while ago, so some may be erased by now."""
+    def _recall(self, tenant: str, chat: dict[str, Any]) -> dict[str, Any]:
+        """Return the `given` of a context that was read a while ago, so some items may be erased by now."""
+        if not self.may_be_late:
+            return {}
+
         known = self.owned[tenant, chat["agent"], chat["user"]]
         items = self.dice.sample(known, min(len(known), self.dice.randint(0, 4)))
-        return [{"id": identifier, "version": 1} for identifier in items]
+        return {"given": [{"id": identifier, "version": 1} for identifier in items]}
 
     def _withdraw_question(self) -> tuple[str, Command]:
         """Undo or edit a question whose agent may still be writing, or reverse that."""

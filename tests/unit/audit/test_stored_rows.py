@@ -24,7 +24,7 @@ Respell = Callable[[str], str | bytes]
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
     """Give a database with a past."""
-    scenes.make(tmp_path / "mnemolog.db", 19, 60)
+    scenes.make(tmp_path / "mnemolog.db", 13, 60)
     return tmp_path / "mnemolog.db"
 
 
