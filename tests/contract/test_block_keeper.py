@@ -268,7 +268,7 @@ def test_a_damaged_row_stops_no_other_owner_and_is_not_logged(runner, views, cap
         assert await views.list_sizes(BOB) == [200, 200]
 
     runner.run(scenario())
-    assert "is not made: ValueError" in caplog.text
+    assert "may be slower: ValueError" in caplog.text
     assert "a secret" not in caplog.text
 
 

@@ -315,7 +315,7 @@ def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
 @pytest.mark.parametrize(
     ("stdin", "arguments", "reason"),
     [
-        ("[1", [], "standard input is no event"),
+        ("[1", [], "standard input is not an event"),
         (json.dumps(prompt("chat", RULE)), ["--wrong"], "--wrong"),
         (json.dumps(prompt("chat", RULE)), ["--data", "/dev/null/memory"], "/dev/null/memory"),
         (json.dumps(prompt("chat", RULE)), ["--to", "http://127.0.0.1:8798"], "does not answer"),

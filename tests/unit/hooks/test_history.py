@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from contextlib import closing
 from types import SimpleNamespace
@@ -204,7 +205,8 @@ def test_a_blocked_prompt_stays_out_under_a_hold_and_in_a_copy_and_can_be_erased
         assert not is_recalled(copy, "4111", CARD_QUESTION)
         assert copy.plan_erasure(user="local", containing="4111").apply().messages == 2
     assert not is_recalled(memory, "4111", CARD_QUESTION)
-    assert "4111" not in "".join(path.read_text() for path in (tmp_path / "state").rglob("*") if path.is_file())
+    notes = "".join(path.read_text() for path in (tmp_path / "state").rglob("*") if path.is_file())
+    assert not re.search(r"(?<![\w-])4111(?![\w-])", notes)  # A random id or digest may have these digits.
 
 
 @pytest.mark.parametrize("program", [ClaudeCode, Codex, EarlierCodex])
