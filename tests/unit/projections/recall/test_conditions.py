@@ -134,11 +134,17 @@ def ask_after_a_large_edit(history, size):
     return ask_after_a_large_undo(history, size, mark_abandonment("an edit of the first question"))
 
 
-def ask_among_equal_messages(history, size):
-    for _ in range(size):
+def test_a_search_reads_only_the_copies_of_a_message_that_it_counts(make_history):
+    """A line counts up to 500 copies, and only a copy's row tells whether it may be counted."""
+    history = make_history()
+    for _ in range(SIZES[-1]):
         history.say("send the invoice")
     history.find("shop")
-    return lambda: history.recall_texts("invoice", threshold=0), ["send the invoice"]
+    history.recall("load the indexes")
+
+    history.row_count = 0
+    assert history.recall_texts("invoice", threshold=0) == ["send the invoice"]
+    assert history.row_count < 500 + 30 < SIZES[-1]
 
 
 @pytest.mark.parametrize(
@@ -151,7 +157,6 @@ def ask_among_equal_messages(history, size):
         ask_with_where,
         ask_after_a_large_undo,
         ask_after_a_large_edit,
-        ask_among_equal_messages,
     ],
 )
 def test_the_rows_that_a_search_reads_do_not_grow_with_those_that_it_leaves_out(make_history, prepare):
