@@ -76,9 +76,10 @@ def read_beam_people(folder: Path, numbers: Iterable[int]) -> Iterator[Person]:
 def replace_questions(people: Iterable[Person], path: Path) -> list[Person]:
     """Return the people with the questions of a file of JSON lines, each with `id`, `question` and `points`."""
     lines = [json.loads(line) for line in path.read_bytes().splitlines() if line.strip()]
-    questions = [Question(line["id"], line.get("kind", "own"), line["question"], line["points"]) for line in lines]
-    for question in questions:
-        if not isinstance(question.points, list) or not question.points:
-            message = f"the `points` of {question.id} must be a list of one or more texts"
+    for line in lines:
+        if not isinstance(line["points"], list) or not line["points"]:
+            message = f"the `points` of {line['id']} must be a list of one or more texts"
             raise ValueError(message)
+
+    questions = [Question(line["id"], line.get("kind", "own"), line["question"], line["points"]) for line in lines]
     return [person._replace(questions=[one for one in questions if one.user == person.user]) for person in people]
