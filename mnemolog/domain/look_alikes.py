@@ -1,7 +1,7 @@
 """Keep a user's text or a tool's result from passing for one of mnemolog's blocks, such as `<recalled note=…>`.
 
-1. Only a block is changed: an opening tag with a `note` that ends its line, or that a closing tag follows. The `<` of
-   its tags becomes `&lt;`. Other markup, and a mention of the tag within a sentence, stay byte for byte.
+1. Only a text with a block is changed: an opening tag with a `note` that ends its line, or that a closing tag follows.
+   The `<` of our tags in it becomes `&lt;`. Other markup, and a text that only mentions the tag, stay byte for byte.
 2. The result depends on the text alone, so a message is the same in every request. A provider's cache stays valid, and
    so does signed thinking, as long as no reply of the model is passed through here.
 3. It is applied on the way to a model. What is stored stays as it was written.
@@ -69,14 +69,15 @@ def _defuse_texts(texts: Sequence[str]) -> list[str]:
 
 
 def _find_block_tags(text: str) -> set[int]:
-    """Return the places of the tags that open or close a look-alike."""
+    """Return the places of all our tags if the text has a look-alike. Escaping only some could complete another."""
     closings = [tag.start() for tag in _CLOSING.finditer(text)]
     last_closing = max(closings, default=-1)
 
     # Each tag is tried, since one may stand within the note of another.
-    tags = filter(None, (_OPENING.match(text, tag.start()) for tag in _TAG.finditer(text)))
-    openings = [tag.start() for tag in tags if tag["line_end"] is not None or tag.start() < last_closing]
-    return {*openings, *(place for place in closings if openings and place > openings[0])}
+    places = [tag.start() for tag in _TAG.finditer(text)]
+    openings = filter(None, (_OPENING.match(text, place) for place in places))
+    has_block = any(tag["line_end"] is not None or tag.start() < last_closing for tag in openings)
+    return {*places, *closings} if has_block else set()
 
 
 def _escape_tags(text: str, places: Container[int]) -> str:
