@@ -44,7 +44,7 @@ STATE = (
 
 async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bool) -> None:
     """Fill a folder with what the simulation's clients say, and a text that needs overflow pages."""
-    folder, clients = FolderFiles(path), Clients(random.Random(seed))
+    folder, clients = FolderFiles(path), Clients(random.Random(seed), may_be_late=True)
     log, snapshot = folder.log(), folder.connection()
     sequencer = SequencerLoop(log, lambda: SqliteSnapshot(snapshot, Rules()), Rules())
     await sequencer.start()

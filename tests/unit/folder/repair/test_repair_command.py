@@ -171,6 +171,23 @@ def test_a_changed_byte_is_noticed_and_put_right(repair: Callable[..., str]) -> 
     assert list_texts("new") == NOTES
 
 
+def test_a_replayed_message_does_not_take_the_place_of_one_whose_command_is_gone(repair: Callable[..., str]) -> None:
+    """An erasure empties the command of "second", and the gap that stays hides from the chain what filled its start."""
+    with Memory("closed") as memory:
+        talk = memory.conversation("trip", user="ann")
+        _, _, erased = talk.add_many([{"role": "user", "text": text} for text in ("first", "second", "erased")])
+        talk.add("user", "third")
+        talk.add("user", "fourth")
+        talk.delete_message(erased.id)
+    execute("UPDATE facts SET value = x'00' WHERE instr(value, 'second') OR instr(value, 'third')")
+
+    repair("closed")
+
+    with Memory("new") as memory:
+        messages = memory.conversation("trip", user="ann").messages()
+    assert [(one.number, one.text) for one in messages] == [(0, "first"), (1, "second"), (3, "third"), (4, "fourth")]
+
+
 def test_the_report_names_exactly_the_memories_that_are_gone(repair: Callable[..., str]) -> None:
     """Every page with one of the texts is damaged: in the facts, the commands and the views."""
     with Memory("closed") as memory:
