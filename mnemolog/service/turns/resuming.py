@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from mnemolog.domain.model_apis.calls import LOST_ARGUMENTS
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.steps import OWN_LIST, Call, is_step, is_unfinished, pair_steps, read_calls
@@ -51,6 +52,9 @@ def list_open_calls(tail: Sequence[MessageRow]) -> list[Call]:
         return []
 
     step = replies[-1]
+    if read_metadata(step, LOST_ARGUMENTS):
+        return []
+
     called_since = {call.name for row in tail if row["number"] > step["number"] for call in read_calls(row)}
     open_calls = [call for row, call, result in pair_steps(own_turn) if row is step and call and not result]
     return [call for call in open_calls if call.name not in called_since]

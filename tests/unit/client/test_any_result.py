@@ -103,6 +103,15 @@ def test_an_oversized_call_is_never_offered_and_in_a_history_leaves_the_argument
     assert [call.arguments for call in step.calls] == ["{}", '{"days": 365}']
 
 
+def test_a_published_call_that_has_lost_its_arguments_is_not_resumed(url, talk, tenant):
+    call = {"type": "tool_use", "id": "c1", "name": "save", "input": {"text": "a line " * 150_000}}
+    publish(url, tenant, [QUESTION, {"role": "assistant", "content": [call]}])
+
+    question, step = talk.messages()
+    assert [call.name for call in step.calls] == ["save"]
+    assert talk.regenerate(question.id).calls == []
+
+
 @pytest.mark.parametrize("call_id", ["c1", " ", "c" * 200_000], ids=["short", "blank", "long"])
 def test_a_large_result_leaves_room_for_any_id_that_its_call_has(talk, call_id):
     turn = talk.begin_turn("Go.")
