@@ -17,7 +17,7 @@ from mnemolog.domain import export_parts
 from tests.support.lives import AGENTS, CHATS, Life, assert_same
 from tests.support.sdk.wire import Http, bearer
 
-pytestmark = pytest.mark.sdk
+pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of requests, one after the other
 SEEDS = int(os.environ.get("MNEMOLOG_TEST_LIVES", "3"))
 
 
