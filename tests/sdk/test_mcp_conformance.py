@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import httpx
 import pytest
 
 from tests.support.sdk.servers import Server
@@ -70,6 +71,12 @@ def test_the_conformance_suite_has_only_the_expected_failures(
     suite = shutil.which("conformance")
     if suite is None:
         pytest.skip("no conformance suite: npm install --global @modelcontextprotocol/conformance@0.2.0-alpha.12")
+
+    # A server's first request for MCP may take long on a busy machine, and the suite has time limits of its own.
+    ping = {"jsonrpc": "2.0", "id": 1, "method": "ping"}
+    accept = {"accept": "application/json, text/event-stream"}
+    httpx.post(f"{open_server.url}/mcp", json=ping, headers=accept, timeout=200, trust_env=False).raise_for_status()
+
     baseline = tmp_path / "lacking.yml"
     baseline.write_text("server:\n" + "".join(f"  - {name}\n" for name in " ".join(LACKING[revision].values()).split()))
     command = [suite, "server", "--url", f"{open_server.url}/mcp", "--requirements", revision]
