@@ -89,15 +89,18 @@ def list_taught(program):
 
 
 def test_a_token_with_a_user_teaches_its_participants_and_is_warned_of_once(connect, caplog):
+    def list_warnings():  # The server's other loggers write at any time.
+        return [text for name, _, text in caplog.record_tuples if name == "mnemolog.service.teaching"]
+
     desk = connect("desk")
     with caplog.at_level(logging.WARNING, "mnemolog.service.teaching"):
         teach(desk, "desk")
-        assert not caplog.messages
+        assert not list_warnings()
         teach(desk, "bob")
         teach(desk, "cem")
 
     assert list_taught(connect()) == ["bob", "cem", "desk"]
-    (warning,) = caplog.messages
+    (warning,) = list_warnings()
     assert "MNEMOLOG_CONFINE_TOKENS" in warning
     assert "bob" not in warning
 
