@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler
 from typing import Any
 
+from mnemolog.extraction.controls import _EASY_PAIRS, _HARD_PAIRS
 from tests.support.web import WebRequest, served
 
 TOKENS = 100
@@ -16,11 +17,15 @@ Reply = Callable[[BaseHTTPRequestHandler], None]
 
 
 class Model:
-    """Remembers what it was asked, and answers with `says`: memories, or whatever writes an answer."""
+    """Remembers what it was asked, and answers with `says`: memories, or whatever writes an answer.
 
-    def __init__(self) -> None:
+    One that `passes_controls` answers those questions correctly and unnoticed, whatever `says` is.
+    """
+
+    def __init__(self, *, passes_controls: bool = False) -> None:
         """Find nothing until told otherwise."""
         self.url = ""
+        self.passes_controls = passes_controls
         self.asked: list[tuple[dict[str, str], dict[str, Any]]] = []
         self.says: list[tuple[str, list[int]]] | Reply = []
         self.before: Callable[[], None] = lambda: None
@@ -46,6 +51,10 @@ class Model:
     def answer(self, handler: BaseHTTPRequestHandler) -> None:
         """Answer a request."""
         body = handler.body = json.loads(handler.rfile.read(int(handler.headers["content-length"])))
+        if self.passes_controls and tuple(read_pair(handler) or ()) in {*_EASY_PAIRS, *_HARD_PAIRS}:
+            confirm(handler, agrees=False)
+            return
+
         self.asked.append(({name.lower(): value for name, value in handler.headers.items()}, body))
         says = self.says
         self.before()
@@ -121,9 +130,9 @@ def written(handler: BaseHTTPRequestHandler, status: int, body: bytes, **headers
 
 
 @contextmanager
-def serving() -> Iterator[Model]:
+def serving(*, passes_controls: bool = False) -> Iterator[Model]:
     """Serve a model on a free port of this machine."""
-    model = Model()
+    model = Model(passes_controls=passes_controls)
 
     def answer(request: WebRequest) -> None:
         if request.path != "/v1/chat/completions":
