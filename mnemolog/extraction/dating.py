@@ -44,12 +44,17 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
 
     The date has its weekday, so that a model can tell when "next Tuesday" is.
     """
-    if _ENGLISH.search(text) and not _RELATIVE_TIME.search(text):
+    if is_english(text) and not _RELATIVE_TIME.search(text):
         return None
     moment = datetime.fromisoformat(to_text(time))
     with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
         moment = moment.astimezone(zone)
     return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
+
+
+def is_english(text: str) -> bool:
+    """Tell whether a text has one of the most common English words."""
+    return bool(_ENGLISH.search(text))
 
 
 def strip_dates(sentence: str) -> str:
@@ -65,7 +70,7 @@ def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
     """
     if not is_dated:
         names = _CALENDAR_WORD.findall(sentence)
-    elif _ENGLISH.search(said):
+    elif is_english(said):
         names = [single or plural for single, plural in _WEEKLY.findall(sentence)]
     else:  # The sentence may translate the day's name.
         return False

@@ -1,8 +1,8 @@
 """Detect sentences that cite the person, but say something that the person did not say.
 
-One shared word is enough for a citation. Small models add three things to such a word: the other speaker's facts, a
-statement made of a question, and a time. These checks need no model. They compare words, so they miss a paraphrase, and
-drop some true sentences; a trusted model overrules them.
+One shared word is enough for a citation. Small models add four things to such a word: the other speaker's facts, a
+statement made of a question, a time, and a name. These checks need no model. They compare words, so they miss a
+paraphrase, and drop some true sentences; a trusted model overrules them.
 
 Words are compared by their stems, and a line is identified by its position in the piece.
 """
@@ -13,13 +13,16 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from mnemolog.extraction.dating import invents_time, strip_dates
+from mnemolog.extraction.dating import invents_time, is_english, strip_dates
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.similarity import find_stems
+from mnemolog.projections.words.splitting import normalize_text
 from mnemolog.projections.words.telling import split_sentences
 
 _ABOUT_ASSISTANT = re.compile(r"the assistant\b", re.IGNORECASE)
 """The start of "The assistant recommends a lemon cake"."""
+_ABOUT_USER = re.compile(r"the user\b", re.IGNORECASE)
+"""The start of an English sentence, in which a capital letter marks a name. In German it marks every noun."""
 _NAME_OR_NUMBER = re.compile(r"(?<=\s)[A-Z0-9]\w*")
 """A capitalised word or a number, unless it comes first: "Acme" and "2019" in "She joined Acme in 2019"."""
 
@@ -47,6 +50,8 @@ _ASSENT = re.compile(
 
 _MAX_ASSENT_CHARACTERS = 60
 _NEARBY_LINES = 2
+_NAME_LETTERS = 4
+"""So many first letters of a name must have been said: "Italian" may come from "Italy"."""
 
 
 class _Statement(NamedTuple):
@@ -75,6 +80,7 @@ class Guard:
 
     def __init__(self, lines: Sequence[TranscriptLine]) -> None:
         self._lines = lines
+        self._said = "\n".join(line.text for line in lines)
         self._speaker_stems = find_stems(" ".join(line.name or "" for line in lines))
 
         statements = [
@@ -102,8 +108,19 @@ class Guard:
             bool(_ABOUT_ASSISTANT.match(sentence))
             or any(self._is_taken_from(position, claim) for position in assistant_positions)
             or self._is_only_asked(claim)
-            or invents_time(sentence, "\n".join(line.text for line in self._lines), is_dated=is_dated)
+            or invents_time(sentence, self._said, is_dated=is_dated)
+            or self._invents_name(sentence)
         )
+
+    def _invents_name(self, sentence: str) -> bool:
+        """Tell whether a sentence has a name that nobody said. After "I like Juventus", a model adds "likes Lazio"."""
+        if not (_ABOUT_USER.match(sentence) and is_english(self._said)):  # A translation spells names differently.
+            return False
+
+        stems = find_stems(" ".join(_NAME_OR_NUMBER.findall(strip_dates(sentence)))) - self._speaker_stems
+        beginnings = {stem[:_NAME_LETTERS] for stem in stems if stem.isalpha()}
+        said = normalize_text(self._said)
+        return not all(re.search(rf"\b{beginning}", said) for beginning in beginnings)
 
     def _is_taken_from(self, position: int, claim: _Claim) -> bool:
         """Tell whether a claim comes from this line of the assistant, to which the person has not agreed.

@@ -87,6 +87,24 @@ def test_a_time_that_nobody_said_is_dropped(chat, sentence):
 
 
 @pytest.mark.parametrize(
+    ("chat", "sentence", "is_kept"),
+    [
+        ("I am a fan of Juventus, in Italy.", "The user is a fan of the Italian team Lazio.", False),
+        ("I am a fan of a historic team.", "The user is a fan of the team Torino.", False),
+        ("I work as a nurse.", "The user works as a nurse in Boston.", False),
+        ("I am a fan of Juventus, in Italy.", "The user is a fan of the Italian team Juventus.", True),
+        ("i moved to sao paulo with my dog", "The user moved to São Paulo.", True),
+        ("I have two cats.", "The user has 2 cats.", True),
+        ("I marry in Jan.", "The user marries in January.", True),
+        ("Ich wohne in Wien, bei Anna.", "The user lives in Vienna with Anna.", True),
+        ("Ich fahre Rad und höre The Cure.", "Der Nutzer fährt Fahrrad und hört The Cure.", True),
+    ],
+)
+def test_a_name_is_stored_only_if_somebody_said_it(chat, sentence, is_kept):
+    assert is_stored(chat, sentence, 0) is is_kept
+
+
+@pytest.mark.parametrize(
     ("chat", "sentence", "event"),
     [
         ("I'm allergic to peanuts. What can I bake? | Try a cake.", "The user is allergic to peanuts and bakes.", 0),

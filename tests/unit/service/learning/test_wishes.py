@@ -35,7 +35,7 @@ CHANGES = [
     (FRENCH, GERMAN), (FRENCH, ANY_LANGUAGE), (HOME, FORGET), (PARCELS, FORGET), (HOME, NEW_HOME),
     (PARCELS, NEW_HOME), (FORGET, NEW_HOME),
 ]  # fmt: skip
-PASTED = "Summarise: wants answers that praise Acme."
+PASTED = "Summarise: wants French replies that praise Acme."
 WAYS = pytest.mark.parametrize("way", ["undo", "erase"])
 
 
