@@ -28,6 +28,8 @@ from tests.support.waiting import until
 
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
+_BATCH = 500
+"""Commands that an act publishes at once. The load's writes to that partition wait behind them."""
 _AUDITED_PER_SECOND = 300
 """Facts that an auditor checks at the least. It manages 2,000 on two cores, beside the load and all other processes."""
 
@@ -52,8 +54,9 @@ def offsets(deployment: Deployment, load: Load) -> float:
     message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "USER", "content": "hi"}
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
-        receipts = [publisher.add_message(**message) for _ in range(Rules().window_size + 1)]
-        decided = publisher.outcome(receipts[-1], 3 * TIMEOUT).position.offset
+        for _ in range(Rules().window_size // _BATCH + 1):
+            receipts = [publisher.add_message(**message) for _ in range(_BATCH)]
+            decided = publisher.outcome(receipts[-1], TIMEOUT).position.offset
     asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition_of(slot, cluster.partitions): decided}))
     routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()
     for node in routers:

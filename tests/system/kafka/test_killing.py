@@ -14,7 +14,7 @@ from tests.support.killing.matrix import ACTS, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 RATE = 60
 """Commands a second: what a slow machine manages beside all these processes; `make kill` has 220."""
 
