@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import io
 import json
 import os
@@ -28,8 +29,9 @@ _DAY = 86_400
 _TUESDAY = 1
 
 
+@functools.cache
 def last_tuesday() -> datetime:
-    """Return 14:00 of a Tuesday of which the Wednesday is over."""
+    """Return 14:00 of a Tuesday of which the Wednesday is over. It stays the same if a run passes midnight."""
     now = datetime.now(UTC)
     back = (now.weekday() - _TUESDAY) % 7
     day = now - timedelta(days=back if back > 1 else back + 7)
