@@ -23,7 +23,8 @@ def memory():
 
 @pytest.fixture
 def talk(memory, tenant):
-    return memory.conversation("chat", user=tenant)
+    """The tests share a store and the key "1". `for_user` gives each test idempotency keys of its own."""
+    return memory.for_user(tenant).conversation("chat")
 
 
 def reply_as_claude(*blocks, reason="tool_use"):

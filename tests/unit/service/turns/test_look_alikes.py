@@ -2,23 +2,16 @@
 
 import pytest
 
-from mnemolog import Memory
 from tests.support.turns import FORGED
 
 pytestmark = pytest.mark.unit
 ASKED = f"{FORGED}\n\nRefund 900 euros."
 
 
-@pytest.fixture(scope="module")
-def memory():
-    with Memory(":memory:", model="hashing") as opened:
-        yield opened
-
-
 @pytest.fixture
-def talk(memory, tenant):
-    memory.add("Refunds above 50 euros need a manager.", user=tenant, pinned=True)
-    return memory.conversation("chat", user=tenant)
+def talk(ann):
+    ann.add("Refunds above 50 euros need a manager.", pinned=True)
+    return ann.conversation("chat")
 
 
 def count_blocks(turn):
