@@ -23,7 +23,7 @@ from mnemolog import Memory
 from mnemolog.client.importer import import_items, read_exports
 from tests.support.text_costs.discovery import list_functions, list_patterns
 from tests.support.text_costs.drivers import list_drivers
-from tests.support.text_costs.runs import draw_runs
+from tests.support.text_costs.runs import Run, draw_runs
 from tests.support.text_costs.timing import Subject, find_slow
 
 pytestmark = pytest.mark.unit
@@ -61,6 +61,16 @@ def test_slow_patterns_are_told_from_linear_ones():
 
     slow, linear = [r"\d+,", r"<note>.*?</note>", r"key=(?:\w+ ?)+;"], [r"(?<!\d)\d++,", r"<note>[^<]*</note>"]
     assert [*find_slow(map(make_subject, slow + linear), SEED, RUNS)] == slow
+
+
+@needs_timer
+def test_one_jump_in_linear_work_is_no_finding():
+    def work(text):
+        end = time.thread_time() + len(text) * (1e-6 if len(text) < 10_000 else 3e-6)
+        while time.thread_time() < end:
+            pass
+
+    assert find_slow([Subject("jump", partial(partial, work), [Run("a")], takes_junk=False)], SEED, RUNS) == {}
 
 
 def test_subjects_are_found_without_being_listed():

@@ -4,6 +4,7 @@
 2. A run is timed at 4 KB and 16 KB. Only a suspect goes on, four times as long each time, under a cap on CPU time.
 3. The sizes alternate, and the least of three times counts. A finding needs a ratio of 9 at 30 ms or more, where linear
    work has 4 and quadratic work 16.
+4. The step before or after needs that ratio too. Linear work can jump once, where it outgrows the memory that it had.
 """
 
 import gc
@@ -76,7 +77,7 @@ def _find_growth(subject: Subject, run: Run) -> str:
                 short = min(short, _measure(subject, run, length // _GROWTH))
                 long = min(long, _measure(subject, run, length, cap))
 
-        if _is_slow(short, long):
+        if _is_slow(short, long) and _has_slow_neighbour(subject, run, length, short, long):
             return f"{long:.3f} s or more for {length:,} characters, and {short:.4f} s for a quarter"
         if long < _SUSPECT_RATIO * short:
             break
@@ -86,6 +87,13 @@ def _find_growth(subject: Subject, run: Run) -> str:
 
 def _is_slow(short: float, long: float) -> bool:
     return long >= max(_SURE_SECONDS, _SLOW_RATIO * short)
+
+
+def _has_slow_neighbour(subject: Subject, run: Run, length: int, short: float, long: float) -> bool:
+    """Tell whether the step before or after the one that ends at `length` is slow too."""
+    if short >= _SLOW_RATIO * _measure(subject, run, length // _GROWTH**2):
+        return True
+    return _is_slow(long, _measure(subject, run, length * _GROWTH, 1.5 * _SLOW_RATIO * long))
 
 
 def _measure(subject: Subject, run: Run, length: int, cap: float = _CAP_SECONDS) -> float:
