@@ -18,8 +18,8 @@ from mnemolog.domain.aggregates.state import Acceptance, Delta, EventToken, Owne
 from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
-LACKS_UNDOS = b"lacks undos"
-"""A key of a migrated snapshot, until it has the undo of each withdrawn message."""
+INCOMPLETE = b"lacks undos"
+"""A key of a migrated snapshot, until `complete_state` is done. Release 0.6.0 may have left it, too."""
 _HOT_STREAMS = 20_000
 _HOT_MESSAGES = 20_000
 _CACHED_MARKS = 4_096

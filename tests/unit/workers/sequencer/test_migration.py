@@ -14,7 +14,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot, is_outdated
-from mnemolog.workers.sequencer.state import LACKS_UNDOS
+from mnemolog.workers.sequencer.state import INCOMPLETE
 from tests.support.doubles.log import MemoryLog
 from tests.support.given import NOON
 from tests.support.sample_commands import add_message, delete_message
@@ -84,7 +84,7 @@ def test_each_withdrawn_message_gets_its_last_undo_and_only_newer_facts_are_repl
         assert await partition.loop.start() == 4  # Two facts, and the two tombstones of the erasure.
         state = partition.loop.state
         assert [state.key(undo_mark(state, entry(message))) for message in ids] == ["undo 3", *[None] * 3, "undo 4"]
-        assert SqliteSnapshot(partition.database, Rules()).key(LACKS_UNDOS) is None
+        assert SqliteSnapshot(partition.database, Rules()).key(INCOMPLETE) is None
 
     asyncio.run(story())
 
@@ -94,7 +94,7 @@ def test_a_snapshot_without_withdrawn_messages_needs_no_facts(partition):
         await partition.loop.start()
         await partition.decide(add_message())
         partition.save_as_released()
-        assert SqliteSnapshot(partition.database, Rules()).key(LACKS_UNDOS) is None
+        assert SqliteSnapshot(partition.database, Rules()).key(INCOMPLETE) is None
         assert await partition.loop.start() == 0
 
     asyncio.run(story())
