@@ -36,7 +36,9 @@ async def complete_state(log: Log, partition: int, state: State) -> None:
             state.save()
         offset = records[-1].offset + 1
 
-    state.apply(empty_delta()._replace(keys={INCOMPLETE: None}))
+    delta = empty_delta()
+    delta.keys[INCOMPLETE] = None
+    state.apply(delta)
     state.save()
 
 
