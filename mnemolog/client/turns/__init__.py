@@ -1,0 +1,27 @@
+"""A turn of a chat, for both clients: its data, its requests, and the loop that runs it."""
+
+from mnemolog.client.turns.bound import AsyncTurn, Turn
+from mnemolog.client.turns.history import MOST_HELD, HeldState, append, order_messages, sync
+from mnemolog.client.turns.requests import MOST_RECENT, add_results, answer, begin, finish, look_up, regenerate
+from mnemolog.client.turns.state import Answer, BegunTurn, Content, ModelMessage
+
+__all__ = [
+    "MOST_HELD",
+    "MOST_RECENT",
+    "Answer",
+    "AsyncTurn",
+    "BegunTurn",
+    "Content",
+    "HeldState",
+    "ModelMessage",
+    "Turn",
+    "add_results",
+    "answer",
+    "append",
+    "begin",
+    "finish",
+    "look_up",
+    "order_messages",
+    "regenerate",
+    "sync",
+]

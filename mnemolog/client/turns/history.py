@@ -1,0 +1,73 @@
+"""The requests of programs that keep a history of their own, and the order of a stored one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from mnemolog.client import models, recall
+from mnemolog.client.decoding import decode
+from mnemolog.client.models import Json, Message
+from mnemolog.client.requests import ClientRequest, make_request, set_key
+from mnemolog.domain.transcript import order_by_turn
+
+MOST_HELD = 1_000
+"""How many messages `sync` compares at a time."""
+_HELD_FIELDS = ("ref", "was_stored", "is_new")
+
+
+@dataclass(frozen=True, slots=True)
+class HeldState:
+    """What `Conversation.sync` says of a message in a program's own history.
+
+    - `state` is "stored"; "unknown" if it was never stored; "abandoned" if its branch had been left; or "gone" if it
+      was undone or erased. Show no model a message that is gone.
+    - `id` is that of the stored message, if there is one.
+
+    A reply that was never stored is also "gone" if its turn is, or if it repeats an undone text of its `given`. A model
+    may see an "abandoned" message, and if that was matched by its ref, `sync` has brought its branch back.
+    """
+
+    ref: str | None
+    state: Literal["stored", "abandoned", "gone", "unknown"]
+    id: str | None
+
+
+def sync(messages: Sequence[Any], **arguments: Any) -> ClientRequest[list[HeldState]]:
+    """Compare a program's own history with its conversation. Raises Invalid."""
+    return make_request("turns.sync", _parse_states, messages=[*map(_prepare_held, messages)], **arguments)
+
+
+def append(
+    messages: Sequence[Mapping[str, Any]],
+    texts: Mapping[str, str | None] | None,
+    *,
+    question: str | None = None,
+    idempotency_key: str | None = None,
+    **address: Any,
+) -> ClientRequest[models.Page[Message]]:
+    """Add the messages of a run together. With `texts`, its replies are checked like the answer of a turn.
+
+    The replies name `question`, and so accept it if it is pending. The request raises NotFound if it is erased.
+    """
+    arguments = {"messages": recall.prepare_messages(messages, None), "texts": texts, "question": question, **address}
+    return set_key(make_request("conversations.append", models.page(models.message), **arguments), idempotency_key)
+
+
+def order_messages(messages: Sequence[Message]) -> list[Message]:
+    """Return the messages of several pages with each reply under its question, oldest first."""
+    in_storing_order = sorted(messages, key=lambda message: message.number)
+    return order_by_turn(in_storing_order, lambda message: (message.id, message.role, message.question))
+
+
+def _prepare_held(message: Any) -> Any:
+    """Convert a history message for `sync`, keeping `ref`, `was_stored` and `is_new` from becoming metadata."""
+    own = {name: message[name] for name in _HELD_FIELDS if name in message} if isinstance(message, Mapping) else {}
+    rest = {name: value for name, value in message.items() if name not in own} if own else message
+    (prepared,) = recall.prepare_messages([rest], None)
+    return {**prepared, **own} if own else prepared
+
+
+def _parse_states(body: Json) -> list[HeldState]:
+    return [decode(HeldState, item) for item in body["items"]]
