@@ -17,9 +17,10 @@ from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
+RELEASES = ["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85", "049be9c5", "f97b024b"]
 
 
-@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85", "049be9c5"])
+@pytest.fixture(autouse=True, params=RELEASES)
 def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
