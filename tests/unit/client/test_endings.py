@@ -1,6 +1,7 @@
 """Why a reply has ended decides whether its calls may run, and whether it settles its turn."""
 
 import json
+from typing import get_args
 
 import pytest
 from hypothesis import given
@@ -58,7 +59,7 @@ def respond(status, **fields):
         (respond("incomplete", incomplete_details={"reason": "content_filter"}), "refused"),
         ([{**ITEM, "status": "incomplete"}], "cut"),
         ([{"type": "response.failed", "response": respond("failed")}], "failed"),
-        ({"role": "assistant", "content": [USE], "stop_reason": "schema_enforcement_failed"}, "refused"),
+        ({"role": "assistant", "content": [USE], "stop_reason": "schema_enforcement_failed"}, "failed"),
         ({"role": "assistant", "content": [USE], "stop_reason": "pause_turn"}, "paused"),
         (
             [
@@ -101,6 +102,91 @@ def test_the_reason_is_read_from_googles_own_objects():
     types = pytest.importorskip("google.genai.types")
     candidate = types.Candidate(content=types.Content(**GEMINI), finish_reason=types.FinishReason.MAX_TOKENS)
     assert prepare_reply([types.GenerateContentResponse(candidates=[candidate])])["metadata"][UNFINISHED] == "cut"
+
+
+def list_anthropics_endings():
+    from anthropic.types import StopReason, beta
+
+    reasons = {*get_args(StopReason), *get_args(beta.BetaStopReason)}
+    return {reason: {"role": "assistant", "content": [USE], "stop_reason": reason} for reason in reasons}
+
+
+def list_openais_endings():
+    from openai.types.chat.chat_completion import Choice
+    from openai.types.responses import ResponseStatus
+
+    reasons = get_args(Choice.model_fields["finish_reason"].annotation)
+    responses = {status: respond(status) for status in get_args(ResponseStatus)}
+    return responses | {reason: end(call_tool("c1"), reason) for reason in reasons}
+
+
+def list_googles_endings():
+    from google.genai import interactions, types
+
+    statuses = get_args(get_args(interactions.Interaction.model_fields["status"].annotation)[0])
+    replies = {status: {"status": status, "steps": [ITEM]} for status in statuses}
+    return replies | {
+        one.value: {"candidates": [{"content": GEMINI, "finishReason": one}]} for one in types.FinishReason
+    }
+
+
+def list_bedrocks_endings():
+    from botocore.loaders import Loader
+
+    reasons = Loader().load_service_model("bedrock-runtime", "service-2")["shapes"]["StopReason"]["enum"]
+    return {reason: {"output": {"message": BEDROCK}, "stopReason": reason} for reason in reasons}
+
+
+@pytest.mark.parametrize(
+    ("sdk", "list_endings", "regular"),
+    [
+        ("anthropic", list_anthropics_endings, {"end_turn", "stop_sequence", "tool_use"}),
+        ("openai", list_openais_endings, {"stop", "tool_calls", "function_call", "completed"}),
+        ("google.genai", list_googles_endings, {"STOP", "FINISH_REASON_UNSPECIFIED", "completed", "requires_action"}),
+        ("botocore", list_bedrocks_endings, {"end_turn", "stop_sequence", "tool_use"}),
+    ],
+)
+def test_each_reason_that_an_sdk_enumerates_is_classified(sdk, list_endings, regular):
+    pytest.importorskip(sdk)
+    finished = {name for name, reply in list_endings().items() if UNFINISHED not in prepare_reply(reply)["metadata"]}
+    assert finished - {"idle"} == regular  # Only Google's newer clients have that status.
+
+
+@pytest.mark.parametrize("reason", ["MALFORMED_RESPONSE", "OTHER", "ESCALATION", "MISSING_THOUGHT_SIGNATURE"])
+def test_a_fragment_replaces_no_answer(talk, reason):
+    answer = talk.begin_turn("How do I get there?", idempotency_key="1").finish("Take the tram.")
+    for reply in (
+        {"candidates": [{"content": {"role": "model", "parts": [{"text": "Take"}]}, "finishReason": reason}]},
+        {"content": "Take", "finishReason": "other", "rawFinishReason": reason},
+        {"content": "Take", "finishReason": {"unified": "other", "raw": reason}},
+    ):
+        assert talk.regenerate(answer.id).finish(reply).unfinished == "failed"
+    assert talk.begin_turn("How do I get there?", idempotency_key="1").answer == answer
+
+
+def test_a_reason_that_vercels_sdk_does_not_know_is_regular():
+    assert classify_ending({"content": "Take the tram.", "finishReason": "other", "rawFinishReason": "eos"}) is None
+
+
+@pytest.mark.parametrize(("count", "ending"), [(2, "failed"), (3, "failed"), (6, None)])
+def test_anthropics_stream_helper_hides_no_break(count, ending):
+    anthropic, httpx2 = pytest.importorskip("anthropic"), pytest.importorskip("httpx2")
+    usage = {"input_tokens": 1, "output_tokens": 1}
+    pieces = [{"type": "input_json_delta", "partial_json": piece} for piece in ('{"days": 3', "65}")]
+    events = [
+        {"type": "message_start", "message": {"type": "message", "role": "assistant", "content": [], "usage": usage}},
+        {"type": "content_block_start", "index": 0, "content_block": {**USE, "input": {}}},
+        *({"type": "content_block_delta", "index": 0, "delta": piece} for piece in pieces),
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": {"stop_reason": "tool_use"}, "usage": usage},
+    ]
+    body = "".join(f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events[:count])
+    http = httpx2.Client(transport=httpx2.MockTransport(lambda _: httpx2.Response(200, text=body)))
+    client = anthropic.Anthropic(api_key="unused", base_url="http://model.invalid", http_client=http)
+
+    with client, client.messages.stream(model="any", max_tokens=9, messages=[]) as stream:
+        replies = [*stream], stream.get_final_message()
+    assert [prepare_reply(reply)["metadata"].get(UNFINISHED) for reply in replies] == [ending, ending]
 
 
 def test_words_that_were_cut_at_their_limit_are_the_answer(talk):

@@ -2,16 +2,19 @@
 
 import copy
 import json
+from contextlib import suppress
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from langchain_core.messages import AIMessage, AIMessageChunk, ToolMessage
 
+from mnemolog.client import Invalid
 from mnemolog.client.model_objects import prepare_reply
 from mnemolog.domain.model_apis.calls import list_calls
 from mnemolog.domain.model_apis.messages import convert_reply
 from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls
 
 pytestmark = pytest.mark.unit
 DECOY = {"type": "tool_use", "id": "decoy", "name": "decoy", "input": {}, "tool_calls": [{"id": "decoy"}]}
@@ -233,6 +236,53 @@ def test_built_in_and_future_tools_that_the_program_runs_are_calls(item, name, a
     item = {**item, "call_id": "a"}
     events = [{"type": f"response.output_item.{end}", "output_index": 0, "item": item} for end in ("added", "done")]
     assert read_calls({"output": [item]}) == read_calls(events) == [("a", name, arguments)]
+
+
+def list_offered(reply):
+    return [json.loads(call.arguments) for call in extract_calls(prepare_reply(reply).get("metadata"))]
+
+
+@pytest.mark.parametrize("make", MAKERS)
+def test_wherever_a_stream_breaks_off_only_whole_calls_are_offered(make):
+    arguments = {"only": {"order": 7}, "notify": False}
+    for stream in (reply for reply in make("So.", [("a", "cancel", arguments)]) if isinstance(reply, list)):
+        assert list_offered(stream) == [arguments]
+        for count in range(1, len(stream)):
+            with suppress(Invalid):  # It may have neither words nor calls yet.
+                calls = extract_calls(prepare_reply(stream[:count]).get("metadata"))
+                assert [json.loads(call.arguments) for call in calls if call.name == "cancel"] in ([], [arguments])
+
+
+@pytest.mark.parametrize(
+    ("start", "stop"),
+    [
+        (
+            {"type": "content_block_start", "index": 0, "content_block": {"type": "tool_use", "id": "a", "name": "x"}},
+            {"type": "content_block_stop", "index": 0},
+        ),
+        (
+            {"contentBlockStart": {"contentBlockIndex": 0, "start": {"toolUse": {"toolUseId": "a", "name": "x"}}}},
+            {"contentBlockStop": {"contentBlockIndex": 0}},
+        ),
+        ({"type": "tool-input-start", "id": "a", "toolName": "x"}, {"type": "tool-input-end", "id": "a"}),
+        (
+            chunk(tool_calls=[{"index": 0, "id": "a", "function": {"name": "x", "arguments": ""}}]),
+            {"choices": [{"delta": {}, "finish_reason": "tool_calls"}]},
+        ),
+        (
+            {"candidates": [{"content": {"parts": [{"functionCall": {"name": "x", "willContinue": True}}]}}]},
+            {"candidates": [{"content": {"parts": [{"functionCall": {}}]}}]},
+        ),
+        (
+            AIMessageChunk("", tool_call_chunks=[{"index": 0, "id": "a", "name": "x", "args": ""}]),
+            AIMessageChunk("", response_metadata={"stop_reason": "tool_use"}),
+        ),
+    ],
+)
+def test_a_call_without_arguments_is_offered_once_its_stream_has_closed_it(start, stop):
+    assert (list_offered([start]), list_offered([start, stop])) == ([], [{}])
+    if isinstance(start, AIMessageChunk):
+        assert (list_offered(start), list_offered(start + stop)) == ([], [{}])
 
 
 def test_the_older_and_the_custom_calls_of_chat_completions_are_found():
