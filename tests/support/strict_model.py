@@ -143,9 +143,9 @@ def _script_responses(tool, call_id):
     part = {"type": "output_text", "text": WORDS if tool else ANSWER, "annotations": []}
     message = {"type": "message", "id": "m", "role": "assistant", "status": "completed", "content": [part]}
     output = [_make_reasoning_item(call_id), message, _make_call_item(tool, call_id)] if tool else [message]
-    whole = {"id": "1", "object": "response", "created_at": 1, "output": output}
+    whole = {"id": "1", "object": "response", "created_at": 1, "status": "completed", "output": output}
 
-    events = [{"type": "response.created", "response": {**whole, "output": []}}]
+    events = [{"type": "response.created", "response": {**whole, "status": "in_progress", "output": []}}]
     for index, item in enumerate(output):
         place = {"output_index": index, "item_id": item["id"], "content_index": 0}
         begun = {**item, "content": []} if item is message else item

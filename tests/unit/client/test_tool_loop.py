@@ -1,11 +1,12 @@
 """With the real clients of OpenAI and Anthropic, `turn.messages` is a valid request at each step of a tool loop."""
 
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
 from mnemolog import Memory
-from tests.support.strict_model import ANSWER, REASONING, serve_strict_model
+from tests.support.strict_model import ANSWER, REASONING, WORDS, serve_strict_model
 
 pytestmark = pytest.mark.unit
 openai, anthropic = pytest.importorskip("openai"), pytest.importorskip("anthropic")
@@ -30,7 +31,7 @@ def ask(model):
         gpt = stack.enter_context(openai.OpenAI(base_url=model.url, api_key="made-up"))
         claude = stack.enter_context(anthropic.Anthropic(base_url=model.url, api_key="made-up"))
 
-        def ask_model(api, mode, turn):
+        def ask_model(api, mode, turn, *, is_read=True):
             endpoint, request = {
                 "chat": (gpt.chat.completions, {"messages": turn.messages}),
                 "responses": (gpt.responses, {"instructions": turn.system, "input": turn.dialogue}),
@@ -38,9 +39,10 @@ def ask(model):
             }[api]
             if mode == "whole":
                 return endpoint.create(model="any", **request)
-            if mode == "stream":
-                return list(endpoint.create(model="any", stream=True, **request))
-            with endpoint.stream(model="any", **request) as stream:
+            open_stream = partial(endpoint.create, stream=True) if mode == "stream" else endpoint.stream
+            if not is_read:
+                return open_stream(model="any", **request)
+            with open_stream(model="any", **request) as stream:
                 return list(stream)
 
         yield ask_model
@@ -88,3 +90,12 @@ def test_the_scripted_model_rejects_a_reply_that_has_lost_its_reasoning(memory, 
     with pytest.raises(openai.BadRequestError):
         ask("chat", "stream", turn)
     model.rejections.clear()
+
+
+@pytest.mark.parametrize("mode", ["whole", "stream", "helper"])
+@pytest.mark.parametrize("api", ["chat", "responses", "anthropic"])
+def test_a_turn_runs_with_whatever_a_client_returns(memory, ask, tenant, api, mode):
+    turn = memory.conversation("shop", user=tenant).begin_turn("Refund order 7.")
+    tools = {name: partial(lambda result, **_order: result, result) for name, result in RESULTS.items()}
+    assert "".join(turn.stream(partial(ask, api, mode, is_read=False), tools)) == WORDS * 2 + ANSWER
+    assert turn.answer.text == ANSWER
