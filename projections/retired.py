@@ -21,12 +21,11 @@ from mnemolog.projections.owner_paging import (
     find_slots,
     gather,
     match_fields,
-    merge_pages,
+    read_visible_rows,
     select_owned,
 )
 from mnemolog.projections.stores.matching import build_matches, fits
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.erasures import erased_owners
 
 _STEP_ROWS = 500
 
@@ -60,10 +59,7 @@ class SelectedMemories:
             Source(partition_of(slot, self.partitions), keys.pinned(self.tenant, slot), self._list_matches())
             for slot in slots
         ]
-        if not (entries := await merge_pages(self.store, sources)):
-            return []
-        hidden = await erased_owners(self.store, sorted({source.partition for source in sources}), self.tenant)
-        rows = [row for _, _, row in entries if is_visible(row, hidden)]
+        rows = await read_visible_rows(self.store, self.tenant, sources)
         return [row for row in rows if self.wanted.retired != is_current(row, self.now)]
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:

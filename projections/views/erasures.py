@@ -9,15 +9,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeVar
 
 from mnemolog.domain.erasure import owner
 from mnemolog.domain.erasure.owner import ErasedBelow, OwnerClosed, OwnerErased
-from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank
 from mnemolog.projections.views import keys
+
+_T = TypeVar("_T")
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -68,3 +71,18 @@ async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) ->
     else:
         pages = await asyncio.gather(*(store.page(partition, index) for partition in partitions))
     return owner.erased_below(row for page in pages for _, _, row in page)
+
+
+async def read_guarded(
+    store: Store, partition: int, tenant: str, read: Callable[[], Awaitable[_T]]
+) -> tuple[ErasedBelow, _T]:
+    """Return a partition's `erased_owners`, and the result of the read that they guard, from one round trip."""
+    return await store.read_in_order(lambda: erased_owners(store, [partition], tenant), read)
+
+
+async def read_visible(store: Store, partition: int, tenant: str, row_keys: Sequence[str]) -> list[Row | None]:
+    """Return the rows of memories or messages, in order; None for those that are missing, or hidden by an erasure."""
+    if not row_keys:
+        return []
+    erased_below, rows = await read_guarded(store, partition, tenant, lambda: store.rows(partition, row_keys))
+    return [row if row and "id" in row and owner.is_visible(row, erased_below) else None for row in rows]

@@ -1,0 +1,74 @@
+"""Pipeline reads: those of one partition that begin in the same pass of the event loop share a round trip.
+
+The first caller sends them all, in the order in which they began. So a lone read needs no task and waits for no timer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.redis_store.client import RedisTransport, Script, ScriptCall
+
+_MOST_READS = 16
+"""A read waits for all replies of its batch, and each may have a megabyte."""
+
+
+@dataclass(slots=True)
+class _Batch:
+    """Reads that are sent together. If their sender is cancelled, the batch ends with neither replies nor an error."""
+
+    calls: list[ScriptCall]
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    replies: Sequence[Any] = ()
+    error: Unavailable | None = None
+
+
+class ReadPipeline:
+    """Runs the scripts that read the views. For use on one event loop."""
+
+    def __init__(self, wire: RedisTransport) -> None:
+        self._wire = wire
+        self._open_batches: dict[str | bytes, _Batch] = {}
+
+    async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
+        """Run a script whose first key is its partition's checkpoint, and return its reply. Raises Unavailable."""
+        call = ScriptCall(script, keys, arguments)
+        batch = self._open_batches.get(keys[0])
+        if batch is None or len(batch.calls) == _MOST_READS:
+            return await self._send_batch(call)
+
+        place = len(batch.calls)
+        batch.calls.append(call)
+        await batch.ended.wait()
+
+        if batch.error is not None:
+            raise batch.error
+        if not batch.replies:
+            return await self.run(script, keys, *arguments)
+        return batch.replies[place]
+
+    async def _send_batch(self, first: ScriptCall) -> Any:
+        """Send a call with those that join it, and return its own reply."""
+        batch = _Batch([first])
+        try:
+            await self._collect_calls(first.keys[0], batch)
+            batch.replies = await self._wire.run_all(batch.calls)
+        except Unavailable as error:
+            batch.error = error
+            raise
+        finally:
+            batch.ended.set()
+        return batch.replies[0]
+
+    async def _collect_calls(self, key: str | bytes, batch: _Batch) -> None:
+        """Keep a batch open for one pass of the event loop."""
+        self._open_batches[key] = batch
+        try:
+            await asyncio.sleep(0)
+        finally:
+            if self._open_batches.get(key) is batch:
+                del self._open_batches[key]
