@@ -20,8 +20,14 @@ from mnemolog.domain.values.errors import Malformed, Unavailable
 MAX_UNPACKED = 4 << 30
 """Bytes of text in an archive. Pictures and sound are not read, and do not count."""
 TABLES = {".csv", ".tsv"}
-NOTES = {".md", ".markdown"}
+NOTES = {".md", ".markdown", ".mdx"}
+CONVERT = "convert it to Markdown first, for example with `markitdown FILE -o FILE.md`"
 _SUFFIXES = {".json", ".jsonl", ".ndjson", ".zst", *TABLES, *NOTES}
+_ASSETS = {
+    *(".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".avif", ".heic", ".ico"),
+    *(".mp3", ".wav", ".ogg", ".m4a", ".mp4", ".mov", ".webm", ".woff", ".woff2", ".ttf", ".css", ".js"),
+}
+"""Pictures, sound and the parts of a site, which nobody expects among memories. Any other file may be a document."""
 _BLOCK_BYTES = 1 << 20
 _DIRECTORY_BYTES = 16 << 20
 _PORTAL_FOLDER = "User Online Activity"
@@ -42,6 +48,11 @@ class ExportFile:
     size: int
     open: Callable[[], IO[bytes]]
     named: bool = False
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the file is read. Other documents are only counted."""
+        return self.named or self.path.suffix.lower() in _SUFFIXES
 
     def read_blocks(self) -> Iterator[bytes]:
         """Yield the file's bytes, decompressing gzip. Raises Malformed."""
@@ -81,7 +92,7 @@ def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
     archived_files = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
-    return _choose_files([describe_file(path) for path in paths]) + archived_files
+    return _choose_files([describe_file(path) for path in paths if path.suffix.lower() != ".zip"]) + archived_files
 
 
 def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
@@ -91,7 +102,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     """
     archive = archives.enter_context(_open_archive(path, str(path)))
     if "[Content_Types].xml" in archive.namelist():
-        message = f"{path} is an Office document; save it as CSV or Markdown"
+        message = f"{path} is an Office document; save it as CSV, or {CONVERT}"
         raise Malformed(message)
     if _PORTAL_UPLOADS.match(path.name):
         return []
@@ -100,12 +111,13 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     is_wanted = _select_portal_chats([file.path for file in members])
     if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
         members = [file for file in members if file.path.name.startswith("conversations")]
-    files = _choose_files([file for file in members if is_wanted(file.path)])
+    files = _choose_files([file for file in members if is_wanted(file.path) and not _is_portal_archive(file.path)])
 
-    unpacked_bytes = sum(file.size for file in files)  # zipfile never reads more than a member declares
+    # zipfile never reads more than a member declares.
+    unpacked_bytes = sum(file.size for file in files if file.is_readable)
     for member in archive.infolist():
         name = _parse_member_name(member)
-        if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not is_hidden(name):
+        if _is_portal_archive(name) and not is_hidden(name):
             # An archive hardly compresses a second time, so the size of its pictures does not count here either.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
             if unpacked_bytes <= MAX_UNPACKED:
@@ -117,6 +129,10 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
         message = f"{path}: {_TOO_LARGE}"
         raise Malformed(message)
     return files
+
+
+def _is_portal_archive(path: PurePath) -> bool:
+    return path.name.startswith(_PORTAL_CHATS) and path.suffix == ".zip"
 
 
 def _list_inner_archive(
@@ -169,7 +185,7 @@ def _describe_members(archive: zipfile.ZipFile, label: str, members: list[zipfil
     files = []
     for member in members:
         name = _parse_member_name(member)
-        if not is_hidden(name):
+        if not is_hidden(name) and not member.filename.endswith(("/", "\\")):
             files.append(
                 ExportFile(f"{label}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member))
             )
@@ -194,7 +210,7 @@ def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool
 
 
 def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
-    """Keep the files that can be exports."""
+    """Keep the files that can be exports or documents."""
     paths = {file.path for file in files}
     chatgpt_folders = {path.parent for path in paths if path.name == "chat.html"}
 
@@ -203,7 +219,7 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
             return False  # an upload: it may be any table or note, and about anybody
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
             return False  # OpenMemory's second copy, which names no owner
-        return file.path.suffix.lower() in _SUFFIXES
+        return file.path.suffix.lower() not in _ASSETS
 
     return list(filter(is_export, files))
 

@@ -2,18 +2,21 @@
 
 1. A memory is known by its key. It follows the export until somebody corrects or retires it here.
 2. A note that its file no longer has is retired, and so is a memory that has expired in the export.
+3. A shared row of a table replaces the form without its question, which releases up to 0.6.0 have stored.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from mnemolog.client.errors import Invalid
 from mnemolog.client.importer.items import (
     ORIGIN,
     ExportedMemory,
+    RowForms,
 )
 from mnemolog.client.importer.report import quote
 from mnemolog.client.importer.target import AGENT, BATCH_ITEMS, IMPORTED_VERSION, RETIRED_BY_IMPORT, Row, Target
@@ -33,6 +36,8 @@ class MemoryWriter:
         self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
         self._origins: set[tuple[str, str, str]] = set()
         self._superseded: list[Entry] = []
+        self._shared_rows: set[tuple[str, str, str]] = set()
+        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
         """Note that a file of notes was read, so that those which it lacks are retired."""
@@ -40,6 +45,16 @@ class MemoryWriter:
 
     def add_memory(self, item: ExportedMemory) -> None:
         """Count a memory, and queue it for the next batch if it needs a write. Report an invalid memory."""
+        former = item
+        if item.user == SHARED and item.forms:
+            item = _choose_shared_form(item, item.forms)
+            # Equal rows may differ in another column, and would overwrite each other in every import.
+            if (item.agent, item.key, item.text) in self._shared_rows and not item.expires:
+                self._report.memories += 1
+                return
+            if not item.expires:
+                self._shared_rows.add((item.agent, item.key, item.text))
+
         identity = item.user, item.agent, item.key
         place = f"memory {item.key[:100]!r}"
         # A key that comes twice must be planned against what its first occurrence has stored.
@@ -55,7 +70,7 @@ class MemoryWriter:
         self._report.expired += has_expired
 
         try:
-            row = self._plan_memory(item, has_expired=has_expired)
+            row = self._plan_new_form(item, former, has_expired=has_expired)
         except Invalid as error:
             self._report.add_problem(f"{place}: {error}")
             return
@@ -63,6 +78,39 @@ class MemoryWriter:
             self._target.add_owner(item.user, item.agent)
         if row is not None:
             self._pending[identity] = place, row
+
+    def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
+        """Plan a memory that may be stored in a `former` form, whose pin, correction or retirement then holds."""
+        if item.text == former.text:
+            return self._plan_memory(item, has_expired=has_expired)
+
+        old = self._find_memory(former, former.key)
+        if old is None or old.text != former.text:
+            is_decided = item.key != former.key and (old is not None or self._is_retired(former, [former.key]))
+            if is_decided and self._find_memory(item, item.key) is None:
+                self._report.add_kept(
+                    f"{quote(item.text)} was corrected or retired here, and stays so: change its file"
+                )
+                return None
+            return self._plan_memory(item, has_expired=has_expired)
+
+        if has_expired:
+            self._superseded.append(old)
+            return None
+        self._old_rows.setdefault(old.id, (old, []))[1].append(item)
+        row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
+        return row | {"pinned": True} if row and old.pinned else row
+
+    def retire_old_rows(self) -> None:
+        """Retire the former forms of shared rows, once their new forms are stored. A row with an id was updated."""
+        self._report.add_new_forms(len(self._old_rows))
+        for old, items in self._old_rows.values():
+            is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
+            if is_current or (self._target.writes and not all(self._find_memory(item, item.key) for item in items)):
+                continue
+            if self._target.retire(old) and old.pinned:
+                for item in items:
+                    self._report.add_moved_pin(old.text, item.text)
 
     def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Return the row to write, or None if no write is needed.
@@ -87,12 +135,9 @@ class MemoryWriter:
                 self._target.retire(stored)
             return None
 
-        row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
-        if stored is not None and stored.key == item.key:
-            row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
-        elif stored is not None:
+        if stored is not None and stored.key != item.key:
             self._superseded.append(stored)
-        return row
+        return _make_row(item, stored)
 
     def _find_memory(self, item: ExportedMemory, key: str) -> Entry | None:
         if self._target.memory is None:
@@ -138,6 +183,23 @@ class MemoryWriter:
         """Store the queued memories."""
         self._target.add_memories(list(self._pending.values()))
         self._pending.clear()
+
+
+def _choose_shared_form(item: ExportedMemory, forms: RowForms) -> ExportedMemory:
+    """Return a row's shared form, unless a program has changed or removed what that would be made of."""
+    personal, shared = forms
+    if item.text != personal.text or any(item.metadata.get(name) != value for name, value in personal.metadata.items()):
+        return item
+    added = {name: value for name, value in item.metadata.items() if name not in personal.metadata}
+    key = shared.key if item.key == personal.key else item.key
+    return replace(item, key=key, text=shared.text, metadata=shared.metadata | added)
+
+
+def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
+    row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
+    if stored is not None and stored.key == item.key:
+        row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
+    return row
 
 
 def _is_corrected(stored: Entry) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from os.path import commonprefix
+from pathlib import PurePath
 
 from mnemolog.client.importer.items import (
     Project,
@@ -24,7 +25,8 @@ class ImportReport:
     `notices` name every shared memory that was kept or had a pin.
     Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
     `projects` are the agents that the transcripts and notes of coding agents go to. `owners` are the users whose
-    items the export has, each with their agents.
+    items the export has, each with their agents. `unread_documents` counts the files of other formats by suffix.
+    `drafts` are the shared pages that their site would not publish.
     """
 
     conversations: int = 0
@@ -49,9 +51,16 @@ class ImportReport:
     new_spaces: int = 0
     projects: list[str] = field(default_factory=list)
     owners: dict[str, list[str]] = field(default_factory=dict, compare=False, repr=False)
+    unread_documents: dict[str, int] = field(default_factory=dict)
+    drafts: list[str] = field(default_factory=list)
 
     def add_skipped(self, item: Skipped) -> None:
         """Count something that is no message or memory."""
+        if item.cause == "document":
+            suffix = PurePath(item.file).suffix.lower()
+            self.unread_documents[suffix] = self.unread_documents.get(suffix, 0) + 1
+            return
+
         if item.cause == "private":
             self.private += item.count
         else:
@@ -71,6 +80,19 @@ class ImportReport:
         """Count and name a shared memory that stays although the export differs."""
         self.kept += 1
         self.notices.append(notice)
+
+    def add_new_forms(self, count: int) -> None:
+        """Say that shared memories of an earlier release are replaced, although their files have not changed."""
+        if count:
+            self.notices.append(
+                f"this import replaces {count:,} shared memories of an earlier release with new forms, which outdates"
+                " no answer. MNEMOLOG_KEEP_GIVEN=true keeps the old texts that answers were given, as evidence"
+            )
+
+    def add_moved_pin(self, old_text: str, new_text: str) -> None:
+        """Name a pin that follows its rule."""
+        old, new = quote_change(old_text, new_text)
+        self.notices.append(f"the pinned {old} is retired; its pin moves to {new}")
 
     def add_project(self, project: Project) -> None:
         """Name a project that gets transcripts or notes."""

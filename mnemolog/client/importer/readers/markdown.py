@@ -6,7 +6,7 @@ A memory is recalled alone, so its text begins with its headings and with the li
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import groupby
@@ -18,6 +18,7 @@ from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 _HEADING = re.compile(r"(#{1,6})\s+(.*)|\*\*([^*]+)\*\*:?$")
 _UNDERLINE = re.compile(r"(={3,}|-{3,})$")
 _BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")
+_LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")
 _RULE = re.compile(r"[-*_=]{3,}$")
 _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]*$)|~{{3,}})")
 _CLOSING_HASHES = re.compile(r" #{1,6}$")
@@ -99,6 +100,37 @@ def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[Ex
         metadata = {"source": name, ORIGIN: hash_text(origin or name)} | ({"section": section} if section else {})
         former_key = f"notes/{get_hasher(block.section.name)(block.text)}"
         yield ExportedMemory(f"notes/{hash_text(text)}", text, metadata=metadata, former_key=former_key)
+
+
+def read_mdx_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
+    """Yield the notes of a page in MDX. They are the units of a handbook, whose reader knows components."""
+    from mnemolog.client.importer.readers.handbook import parse_page  # No other notes pay for the parser.
+
+    for unit in parse_page(lines, is_mdx=True).units:
+        key = f"notes/{hash_text(unit.text)}"
+        metadata = {"source": name, ORIGIN: hash_text(origin or name)}
+        metadata |= {"section": unit.labels[-1]} if unit.labels else {}
+        yield ExportedMemory(key, unit.text, metadata=metadata, former_key=key)
+
+
+def hide_comments(notes: Iterable[ExportedMemory], lines: Sequence[str]) -> Iterator[ExportedMemory]:
+    """Yield a page's notes without the page's comments, of which one may span several notes."""
+    from mnemolog.client.importer.markup.blocks import remove_comments  # No other notes pay for the parser.
+
+    visible = remove_comments("\n".join(map(str.rstrip, lines)))
+    visible_keys = {note.key for note in read_notes(visible.text.split("\n"), "")}
+    hidden_lines = {_LINE_START.sub("", line).rstrip(":") for text in visible.comments for line in text.split("\n")}
+    longest_first = sorted(hidden_lines, key=len, reverse=True)
+
+    for note in notes:
+        text = note.text
+        if visible.comments and note.key not in visible_keys:
+            for hidden in (*visible.comments, *longest_first):
+                text = text.replace(hidden, "")
+        if text == note.text:
+            yield note
+        elif any(map(str.isalpha, text.split(f"{note.metadata.get('section')}: ", 1)[-1])):
+            yield replace(note, text=text.strip())
 
 
 def _shorten_heading(heading: str) -> str:

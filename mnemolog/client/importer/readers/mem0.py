@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from mnemolog.client.importer.fields import (
@@ -18,8 +19,9 @@ from mnemolog.client.importer.fields import (
     guess_user,
     hash_text,
 )
-from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
+from mnemolog.client.importer.items import ExportedMemory, Item, RowForms, Skipped
 from mnemolog.client.importer.owner_hints import find_owner_hints
+from mnemolog.client.importer.tables import TableRow
 
 _PARSED_FIELDS = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
@@ -38,7 +40,7 @@ def accepts(record: Fields) -> bool:
 def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the memories that are in use. Categories and further fields become metadata."""
     if not isinstance(record.get("memories"), list):
-        yield _parse_memory(record, source)
+        yield _parse_table_row(record, source) if isinstance(record, TableRow) else _parse_memory(record, source)
         return
 
     owner = as_dict(record.get("user"))
@@ -53,6 +55,14 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
             row["user_id"] = name
         row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
         yield _parse_memory(row, source)
+
+
+def _parse_table_row(row: TableRow, source: Source) -> Item:
+    personal = _parse_memory(row, source)
+    shared = personal if row.shared == row else _parse_memory(row.shared, source)
+    if isinstance(personal, ExportedMemory) and isinstance(shared, ExportedMemory):
+        return replace(personal, forms=RowForms(personal, shared))
+    return personal
 
 
 def _parse_memory(row: Fields, source: Source) -> Item:

@@ -80,7 +80,9 @@ def share_as_released(memory, folder, **pages):
 
 
 def list_texts(memory, **conditions):
-    return sorted(entry.text for entry in memory.iterate(user=SHARED, **conditions))
+    """Return the shared texts without the names of their files."""
+    entries = memory.iterate(user=SHARED, **conditions)
+    return sorted(entry.text.removeprefix(f"{entry.metadata.get('source')}: ") for entry in entries)
 
 
 def find(memory, words):
@@ -117,10 +119,10 @@ def test_a_pin_follows_its_rule_and_a_dry_run_says_the_same(memory, tmp_path):
     preview = share(memory, tmp_path, shop=REFUND.format(75), write=False)
     assert list_texts(memory, pinned=True) == [LUNCH, REFUND.format(500)]
     assert share(memory, tmp_path) == preview
-    assert [item.text for item in memory.context("Good morning!", user="ann").items] == [REFUND.format(75)]
+    assert [item.text for item in memory.context("Good morning!", user="ann").items] == [f"shop: {REFUND.format(75)}"]
     moved, ended = sorted(preview.notices, reverse=True)
-    assert f"its pin moves to {REFUND.format(75)!r}" in moved
-    assert f"{LUNCH!r} is retired; its pin ends" in ended
+    assert f"its pin moves to 'shop: {REFUND.format(75)}'" in moved
+    assert f"{LUNCH}' is retired; its pin ends" in ended
 
     share(memory, tmp_path, shop=REFUND.format(500))
     assert list_texts(memory) == list_texts(memory, pinned=True) == [REFUND.format(500)]
@@ -200,14 +202,14 @@ def test_the_notes_of_another_checkout_are_only_named(memory, tmp_path):
 
 def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_path):
     share_as_released(memory, tmp_path, office=LUNCH, shop=CONDITIONS, leave="---\ntitle: UK\n---\nYou get 30 days.")
-    lunch = memory.update(find(memory, "Lunch").id, pinned=True)
+    memory.update(find(memory, "Lunch").id, pinned=True)
     memory.update(find(memory, "order").id, pinned=True)
     memory.retire(find(memory, "photo").id)
     memory.update(find(memory, "30 days").id, text="You get 25 days.")
 
     notices = " ".join(share(memory, tmp_path, write=False).notices)
     for words in (
-        "replaces 1 shared",
+        "replaces 2 shared",
         "MNEMOLOG_KEEP_GIVEN",
         "its pin moves",
         "photo was sent' was retired",
@@ -217,7 +219,7 @@ def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_pat
 
     share(memory, tmp_path)
     assert list_texts(memory) == [CONDITIONS, LUNCH, "You get 25 days."]
-    assert (find(memory, "Lunch").id, list_texts(memory, pinned=True)) == (lunch.id, [CONDITIONS, LUNCH])
+    assert list_texts(memory, pinned=True) == [CONDITIONS, LUNCH]
     again = share(memory, tmp_path)
     assert (again.new_memories, again.retired, again.kept, len(again.notices)) == (0, 0, 1, 1)
 
@@ -272,7 +274,7 @@ def test_the_notice_of_a_moved_pin_shows_a_change_late_in_its_rule(memory, tmp_p
     share(memory, tmp_path, shop=rule.format(500))
     memory.update(find(memory, "500").id, pinned=True)
     old, new = share(memory, tmp_path, shop=rule.format(75)).notices[0].split("its pin moves to")
-    assert ("up to 500 euros" in old, "up to 75 euros" in new, "'Be kind" in old) == (True, True, True)
+    assert ("up to 500 euros" in old, "up to 75 euros" in new, "'shop: Be kind" in old) == (True, True, True)
 
 
 def test_a_path_may_be_a_string(memory, tmp_path):

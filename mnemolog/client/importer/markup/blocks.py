@@ -1,0 +1,229 @@
+"""Parse a page into the blocks that its reader sees, each with the labels of the containers around it."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from markdown_it import MarkdownIt
+from markdown_it.common.utils import normalizeReference
+from markdown_it.rules_block import StateBlock, html_block
+from markdown_it.tree import SyntaxTreeNode as Node
+from mdit_py_plugins.admon import admon_plugin
+from mdit_py_plugins.deflist import deflist_plugin
+
+from mnemolog.client.importer.markup.comments import VisibleText
+from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS, MARK, mark_containers
+from mnemolog.client.importer.markup.scanning import unwrap_mdx_blocks
+
+_CONTAINER = re.compile(r'^ {0,3}(?:<(?:[A-Z][a-z]|details|div|aside|section)|\{\{[<%]|\{% ?tab|=== ")', re.MULTILINE)
+"""A sign that a page indents to show nesting, and not code."""
+_CALLOUT = re.compile(r"\A\[!([\w-]++)[^\]\n]*+\][+-]? *+(.*)\n?")
+"""`[!warning] Title`, with which a quote begins in Obsidian and on GitHub."""
+_TIGHT_HEADING = re.compile(r"(#{1,6})([^\W\d_].*[^.\n])")
+"""`##Salary`, which older renderers show as a heading."""
+_REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
+"""`[the form]`, whose address may be defined elsewhere on the page."""
+_HTML_LINK = re.compile(r'<a [^<>]{0,500}href="((?:https?|mailto):[^"<>]*)"[^<>]*>([^<>]*)')
+_HTML_TAG = re.compile(r"<!--.*?(?:-->|$)|</?[a-z][^<>]*>", re.DOTALL | re.IGNORECASE)
+_HEADING_CHARACTERS = 80
+
+
+class Block(NamedTuple):
+    """A heading, paragraph, list, table or code, and the labels of its containers, outermost first."""
+
+    labels: tuple[str, ...]
+    node: Node
+
+
+def _parse_label_line(state: StateBlock, line: int, _end: int, silent: bool) -> bool:  # noqa: FBT001 -- markdown-it's call
+    if not _is_label_line(state, line):
+        return False
+    if not silent:
+        state.push("labels", "", 0).content = state.src[state.bMarks[line] + state.tShift[line] : state.eMarks[line]]
+        state.line = line + 1
+    return True
+
+
+def _parse_html(state: StateBlock, line: int, end: int, silent: bool) -> bool:  # noqa: FBT001 -- markdown-it's call
+    """Parse a block of HTML, which also ends at a label line."""
+    is_html = html_block(state, line, end, silent)
+    if is_html and not silent:
+        for inner in range(line + 1, state.line):
+            if _is_label_line(state, inner):
+                state.tokens.pop()
+                return html_block(state, line, inner, silent)
+    return is_html
+
+
+def _is_label_line(state: StateBlock, line: int) -> bool:
+    return state.src.startswith(MARK, state.bMarks[line] + state.tShift[line])
+
+
+def _make_parser() -> MarkdownIt:
+    parser = MarkdownIt("commonmark", {"maxNesting": 100}).enable("table").disable("inline").use(admon_plugin)
+    parser.use(deflist_plugin)
+    interrupted = ["paragraph", "reference", "blockquote"]
+    parser.block.ruler.before("table", "labels", _parse_label_line, {"alt": interrupted})
+    parser.block.ruler.at("html_block", _parse_html, {"alt": interrupted})
+    return parser
+
+
+_PARSER = _make_parser()
+_NESTING_PARSER = _make_parser().disable("code")
+
+
+def remove_comments(text: str, *, is_mdx: bool = False) -> VisibleText:
+    """Return a page without the comments outside its code."""
+    text = unwrap_mdx_blocks(text)
+    return VisibleText(text, _find_code_lines(text, is_mdx=is_mdx))
+
+
+def parse_blocks(text: str, *, is_mdx: bool = False) -> list[Block]:
+    """Return the blocks of a page without comments. A link gets the address that is defined for it elsewhere."""
+    parser = _NESTING_PARSER if is_mdx or _CONTAINER.search(text) else _PARSER
+    environment: dict[str, Any] = {"references": {}}
+    tokens = parser.parse(mark_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx), environment)
+
+    def add_address(link: re.Match[str]) -> str:
+        target = environment["references"].get(normalizeReference(link[1]))
+        return f"{link[0]}({target['href']})" if target else link[0]
+
+    labels: list[str] = []
+    for token in tokens:
+        if token.type == "inline":
+            token.content = _REFERENCE.sub(add_address, token.content)
+        elif token.type == "labels":
+            before, labels = labels, list(filter(None, token.content.split(MARK)))
+            token.meta = {"labels": tuple(labels), "opened": labels[-1] if labels != before[: len(labels)] else ""}
+    return list(_flatten(Node(tokens).children, ()))
+
+
+def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
+    if is_mdx or _CONTAINER.search(text) or not ("    " in text or "\t" in text):
+        return set()
+    spans = [token.map for token in _PARSER.parse(text) if token.type == "code_block" and token.map]
+    return {line for span in spans for line in range(*span)}
+
+
+def _flatten(nodes: Iterable[Node], outer: tuple[str, ...]) -> Iterator[Block]:
+    """Yield the blocks within containers. The label of an empty container is a paragraph."""
+    labels = outer
+    unused_label = ""
+    for node in nodes:
+        if node.type != "labels":
+            unused_label = ""
+            yield from _open_definitions(node, labels) if node.type == "dl" else _open_admonition(node, labels)
+
+        for label_line in (inner for inner in node.walk() if inner.type == "labels"):
+            labels = tuple(dict.fromkeys((*outer, *label_line.meta["labels"])))
+        if unused_label and unused_label not in labels:
+            yield Block(labels, _make_paragraph(unused_label))
+            unused_label = ""
+        if node.type == "labels":
+            unused_label = node.meta["opened"] or unused_label
+
+
+def _open_definitions(definitions: Node, labels: tuple[str, ...]) -> Iterator[Block]:
+    """Yield the blocks of a definition list, each with its term as a label."""
+    term = ""
+    for node in definitions.children:
+        if node.type == "dt":
+            term = render(node)
+        else:
+            yield from _label_blocks(node.children, term, labels)
+
+
+def _open_admonition(node: Node, labels: tuple[str, ...]) -> list[Block]:
+    """Return the blocks of an admonition or a callout, or else the block itself."""
+    children = node.children
+    is_quote = node.type == "blockquote" and children and children[0].type == "paragraph"
+    callout = _CALLOUT.match(children[0].children[0].content) if is_quote else None
+    if callout:
+        label = _name_callout(callout)
+        children = [_make_paragraph(callout.string[callout.end() :]), *children[1:]]
+    elif node.type == "admonition":
+        label = node.content
+        children = [child for child in children if child.type != "admonition_title"]
+    else:
+        return [Block(labels, _recognize_heading(node))]
+    return _label_blocks(children, label, labels)
+
+
+def _label_blocks(children: list[Node], label: str, labels: tuple[str, ...]) -> list[Block]:
+    if len(label) > LABEL_CHARACTERS or not any(map(render, children)):
+        return list(_flatten([_make_paragraph(label), *children], labels))
+    return list(_flatten(children, (*labels, label) if label else labels))
+
+
+def _name_callout(callout: re.Match[str]) -> str:
+    return callout[2] or callout[1].capitalize()
+
+
+def _make_paragraph(text: str) -> Node:
+    opening, inline, closing = _PARSER.parse("text")
+    return Node([opening, inline.copy(content=text), closing]).children[0]
+
+
+def _recognize_heading(block: Node) -> Node:
+    """Return a paragraph as a heading if it lacks only the space. `#help` is a channel, and `#1` a number."""
+    heading = _TIGHT_HEADING.fullmatch(render(block)) if block.type == "paragraph" else None
+    if heading is None or (heading[1] == "#" and heading[2][0].islower()) or len(heading[2]) > _HEADING_CHARACTERS:
+        return block
+    return Node(_PARSER.parse(f"{heading[1]} {heading[2]}")).children[0]
+
+
+def find_first_step(block: Node) -> int | None:
+    """Return the number with which a numbered list begins, or None for another block."""
+    return int(block.attrs.get("start", 1)) if block.type == "ordered_list" else None
+
+
+def list_pieces(block: Node) -> list[str]:
+    """Return the items of a list, the rows of a table, or else the block's text."""
+    if block.type == "table":
+        return _render_rows(block)
+    if not block.type.endswith("_list"):
+        return [render(block)]
+
+    items = list(map(render, block.children))
+    first_step = find_first_step(block)
+    if first_step is None:
+        return [f"- {item}" for item in items if item]
+    return [f"{number}. {item}".strip() for number, item in enumerate(items, first_step)]
+
+
+def _render_rows(table: Node) -> list[str]:
+    names, *rows = ([render(cell) for cell in row.children] for part in table.children for row in part.children)
+    if not rows:
+        return [" | ".join(filter(None, names))]
+    return [
+        " | ".join(f"{name}: {cell}" if name else cell for name, cell in zip(names, row, strict=True) if cell)
+        for row in rows
+        if any(row)
+    ]
+
+
+def render(node: Node) -> str:
+    """Return a block's text. A prompt has no line breaks, so an inner list stands in brackets."""
+    match node.type:
+        case "inline" | "code_block":
+            text = _CALLOUT.sub(lambda callout: f"{_name_callout(callout)}:\n", node.content).strip()
+        case "fence":  # An empty one is the stray end of a fence.
+            code = node.content.strip("\n")
+            text = f"{node.markup}{node.info}\n{code}\n{node.markup}" if code else ""
+        case "html_block":
+            cells = re.sub(r"</t[dh]>", " | ", _HTML_LINK.sub(r"\2 (\1)", node.content)).replace("</tr>", " ; ")
+            text = " ".join(html.unescape(_HTML_TAG.sub(" ", cells)).split())
+        case "bullet_list" | "ordered_list":
+            text = "[" + "\n".join(list_pieces(node)) + "]"
+        case "table":
+            text = "\n".join(_render_rows(node))
+        case "labels":
+            text = f"{node.meta['opened']}:" if node.meta["opened"] else ""
+        case "admonition_title":
+            text = f"{render(node.children[0])}:"
+        case _:
+            text = "\n".join(filter(None, map(render, node.children)))
+    return text.replace(MARK, " ")  # A label line that is indented too far continues a paragraph.

@@ -1,0 +1,245 @@
+"""Replace the tags of tabs, admonitions and other containers with their labels, and remove the code of MDX.
+
+Where a container opens or closes, a *label line* lists the labels that hold from there on, each after a `MARK`.
+All syntaxes share one stack, because pages nest them in each other, and across Markdown's blocks.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from mnemolog.client.importer.markup import tags
+from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
+
+MARK = "\x02"
+LABEL_CHARACTERS = 300
+_MAX_DEPTH = 20
+_MAX_FAILURES = 20
+_MARGIN_CHARACTERS = 80
+_MARKUP = re.compile(
+    r"""
+      (?P<script>^import\ (?:[\w*, ]*+(?:\{[^{}]*+\}\ from\ )?)(?:(?<=from\ )|(?<=import\ ))['"][^'"\n]++['"];?$)
+    | (?P<export>^export\ (?:(?:const|let|var)\ \w++\ ?[=:]|(?:async\ )?function\ \w++\(|default\ |\{))
+    | (?P<directive>(?<![^\s>])(?::{3,}+|///(?!/)|::(?=[a-z]|$)))       # :::note Title
+    | (?P<tab>(?<![^\s>])===[+!]{0,2}\ (?="))                           # === "Title"
+    | (?P<summary><summary\b[^<>]*+>)
+    | (?P<element></?(?:[A-Z][\w.]*+|details|aside|div|section)(?=[\s/>]))
+    | (?P<template>\{(?:%-?|\{[<%])(?:[^{}]|\{\{[^{}]*+\}\})*+(?<=[%>])\}\}?)   # {% tab %}, {{< tab >}}
+    | (?P<expression>\{)
+    | (?P<gap>\n{3,}+)
+    """,
+    re.MULTILINE | re.VERBOSE,
+)
+_CLOSED_NAME = re.compile(r"(?:[<%] ?/ ?|\{%-? *+end)([\w.-]++(?:/[\w-]++)?)")
+_TEMPLATE = re.compile(r"(/ ?|end)?([\w./-]*+)(.*)", re.DOTALL)
+_DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
+"""What follows the colons: `note Title`, `note[Title]`, `{note} Title` or `{.callout-note title="Title"}`."""
+_MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
+_SPACES = re.compile(r"[ \t]*+")
+_SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")
+_STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
+
+
+@dataclass(slots=True)
+class _Container:
+    """An open container. `margin` is the indentation of its tag, or None within a sentence.
+
+    A group of tabs may have their labels, by each tab's value or in the order of the tabs.
+    """
+
+    name: str
+    label: str
+    margin: str | None
+    labels_by_value: dict[str, str] = field(default_factory=dict)
+    next_labels: list[str] = field(default_factory=list)
+
+
+def mark_containers(text: str, code_lines: Collection[int] = (), *, is_mdx: bool = False) -> str:
+    """Return a page with label lines in the place of its containers' tags."""
+    text = text.replace(MARK, "")
+    return rewrite_prose(text, _MARKUP, _Rewriter(text, is_mdx=is_mdx).edit, code_lines)
+
+
+class _Rewriter:
+    def __init__(self, text: str, *, is_mdx: bool) -> None:
+        self._text = text
+        self._is_mdx = is_mdx
+        self._closed_names = set(_CLOSED_NAME.findall(text))
+        self._stack: list[_Container] = []
+        self._margins_after_tags: dict[int, str] = {}
+        self._failures = 0
+
+    def edit(self, match: re.Match[str]) -> Edit | None:
+        replacements = {"script": "", "tab": "!!! tab ", "gap": "\n\n"}  # Two empty lines would end an admonition.
+        kind = str(match.lastgroup)
+        margin = self._find_margin(match.start())
+        if kind == "tab" and margin is None:
+            return None
+        if kind in replacements:
+            return replacements[kind], match.end()
+
+        readers = {
+            "export": self._read_export,
+            "directive": self._read_directive,
+            "summary": self._read_summary,
+            "element": self._read_element,
+            "template": self._read_template,
+            "expression": self._read_expression,
+        }
+        return readers[kind](match, margin)
+
+    def _read_export(self, match: re.Match[str], _margin: str | None) -> Edit | None:
+        end = self._find_script_end(match.start(), "\n")
+        return ("\n", end) if end else None
+
+    def _read_expression(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        """Replace a string with its text, and remove a block of code. Within a sentence, code shows the gap."""
+        if not self._is_mdx:
+            return None
+        if string := _STRING.match(self._text, match.start()):
+            return "".join(string.groups("")), string.end()
+
+        end = None if margin is None else self._find_script_end(match.start(), "}")
+        if end is None:
+            return None
+        return "" if self._ends_line(end) else self._text[match.start() : end], end
+
+    def _read_directive(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        sign = match[0][0]
+        if self._ends_line(match.end()):
+            return self._close(sign, match.end())
+        directive = None if margin is None else _DIRECTIVE.match(self._text, match.end())
+        if directive is None:
+            return None
+
+        kind, title = directive.groups()
+        if title.endswith(":::"):
+            return f"{kind.capitalize()}: {title.rstrip(': ')}", directive.end()
+        if title.startswith("."):  # `::: package.module` of mkdocstrings is never closed.
+            return "", directive.end()
+
+        default = tags.find_label(kind, dict(tags.list_attributes(title)))
+        if title.endswith("}"):
+            title = title.rpartition("{")[0].strip()
+        if title.startswith("[") and title.endswith("]"):
+            title = title[1:-1]
+        return self._open(_Container(sign, tags.strip_tags(title) or default, margin), directive.end())
+
+    def _read_summary(self, match: re.Match[str], _margin: str | None) -> Edit | None:
+        summary = _SUMMARY.match(self._text, match.end())
+        if summary is None or not self._stack:
+            return None
+        details = self._stack.pop()
+        details.label = tags.strip_tags(summary[1]).lstrip("# ")
+        return self._open(details, summary.end())
+
+    def _read_element(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        name = match[0].lstrip("</")
+        end = self._find_script_end(match.end(), ">")
+        if end is None:
+            return None
+        if match[0].startswith("</"):
+            return self._close(name, end) or ("", end)
+
+        source = self._text[match.end() : end]
+        if source.endswith("/>"):
+            return tags.find_text(dict(tags.list_attributes(source))), end
+        if name not in self._closed_names:  # a placeholder or a type, as in `List<String>`
+            self._failures += "<" in source
+            return None
+        return self._open_tag(name, source, margin, end)
+
+    def _read_template(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        """Read a tag of Liquid, Hugo or Markdoc. Within a sentence it stays, as it may stand for words."""
+        closes, name, source = _TEMPLATE.findall(match[0].strip("{}<>%- \n"))[0]
+        if closes:
+            return self._close(name, match.end(), inline=match[0])
+
+        if name in {"else", "elsif", "elif"} and self._stack and self._stack[-1].margin is not None:
+            branch = self._stack.pop()
+            branch.label = f"if {tags.strip_tags(source)}" if source else f"not {branch.label}"
+            return self._open(branch, match.end())
+
+        if name not in self._closed_names or source.endswith("/"):
+            is_alone = margin is not None and self._ends_line(match.end())
+            return (tags.find_text(dict(tags.list_attributes(source))), match.end()) if is_alone else None
+
+        is_condition = name in {"if", "ifversion", "unless"}
+        if margin is None or (is_condition and not self._ends_line(match.end())):
+            self._open(_Container(name, "", None), match.end())
+            return None
+        if is_condition:
+            return self._open(_Container(name, " ".join([name, *source.split()]), margin), match.end())
+        if not tags.list_attributes(source) and name in {"tab", "details", "hint", "notice"}:  # {% tab Germany %}
+            source = f'"{source}"'
+        return self._open_tag(name, source, margin, match.end())
+
+    def _open_tag(self, name: str, source: str, margin: str | None, end: int) -> Edit:
+        pairs = tags.list_attributes(source)
+        if name.lower().endswith(("tabs", "tabpane")):
+            values, labels, items = ([text for key, text in pairs if key == field] for field in ("value", "label", ""))
+            ordered_labels = items[::-1] if "items=" in source else []
+            return self._open(
+                _Container(name, "", margin, dict(zip(values, labels, strict=False)), ordered_labels), end
+            )
+
+        # In JSX, a string without a name is part of some code.
+        attributes = {key: text for key, text in pairs if key or "{" not in source}
+        label = tags.find_label(name, attributes)
+        if self._stack:
+            group = self._stack[-1]
+            label = group.next_labels.pop() if group.next_labels else group.labels_by_value.get(label, label)
+        if not label and not name.islower() and not self._ends_line(end) and not self._text.startswith("<", end):
+            margin = None  # It only begins a sentence, as a link or a key does.
+
+        replacement, end = self._open(_Container(name, label, margin), end)
+        text = tags.find_text(attributes, label)
+        return f"{replacement}{text} " if text else replacement, end
+
+    def _open(self, container: _Container, end: int) -> Edit:
+        self._stack = [*self._stack[-_MAX_DEPTH:], container]
+        label = container.label
+        if container.margin is None:
+            return f"{label}: " if label else "", end
+
+        container.label = label[:LABEL_CHARACTERS]
+        line, end = self._write_labels(container.margin, end)
+        return line if label == container.label else f"{line}{label} ", end
+
+    def _close(self, name: str, end: int, inline: str = "") -> Edit | None:
+        """Close the innermost container of this name, and those within it. `inline` replaces a tag in a sentence."""
+        depths = [depth for depth, container in enumerate(self._stack) if container.name == name]
+        if not depths:
+            return None
+        margin = self._stack[depths[-1]].margin
+        del self._stack[depths[-1] :]
+        if margin is None:
+            return inline, end
+
+        line, end = self._write_labels(margin, end)
+        return f"\n{margin}\n{margin}{line}", end
+
+    def _write_labels(self, margin: str, end: int) -> Edit:
+        labels = [container.label for container in self._stack if container.label and container.margin is not None]
+        spaces = _SPACES.match(self._text, end)
+        end = spaces.end() if spaces else end
+        self._margins_after_tags[end] = margin
+        return MARK + MARK.join(labels) + ("" if self._ends_line(end) else f"\n{margin}"), end
+
+    def _find_margin(self, position: int) -> str | None:
+        """Return the indentation of the block that begins at a position, or None within a sentence."""
+        before = self._text[max(position - _MARGIN_CHARACTERS, 0) : position].rpartition("\n")[2]
+        if _MARGIN.fullmatch(before):
+            return re.sub(r"[^\t>]", " ", before)
+        return self._margins_after_tags.get(position)
+
+    def _find_script_end(self, start: int, ending: str) -> int | None:
+        # A failure has read the rest of the page, so their number is limited.
+        end = tags.find_script_end(self._text, start, ending) if self._failures < _MAX_FAILURES else None
+        self._failures += end is None
+        return end
+
+    def _ends_line(self, position: int) -> bool:
+        return self._text[position : position + 1] in {"", "\n"}

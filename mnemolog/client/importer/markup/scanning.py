@@ -1,0 +1,87 @@
+"""Rewrite a page outside its code. This precedes parsing, because a comment or a tag may span Markdown's blocks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+
+Edit = tuple[str, int]
+"""A replacement, and the end of the text that it replaces."""
+
+_CODE = re.compile(
+    r"^[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?(?P<fence>`{3,}+(?=[^`\n]*+$)|~{3,}+)(?P<info>.*)"
+    r"|(?P<highlight>\{(?:%|\{<) ?highlight [^{}\n]*+\}\}?$)|(?P<span>`++)|\\[`<{%\\]",
+    re.MULTILINE,
+)
+"""The start of a fence, of Jekyll's or Hugo's `highlight` or of a code span, or an escaped character."""
+_FENCE_END = re.compile(r"^[ \t>]*+(`{3,}+|~{3,}+)$", re.MULTILINE)
+_HIGHLIGHT_END = re.compile(r"\{% ?endhighlight ?%\}|\{\{< ?/ ?highlight ?>\}\}|\Z")
+_SPAN_END = re.compile(r"`++|\n[ \t>]*+(?:\n|[-*+|#] |\d{1,9}\. |<!--|```)")
+"""Backticks, or the start of the next block, which no code span reaches."""
+_SPAN_CHARACTERS = 1_000
+
+
+def rewrite_prose(
+    text: str, pattern: re.Pattern[str], edit: Callable[[re.Match[str]], Edit | None], code_lines: Collection[int] = ()
+) -> str:
+    """Apply `edit` to each match outside code. `code_lines` are the numbers of the lines of indented code, from 0."""
+    pieces = []
+    position = line = 0
+    code, match = _CODE.search(text), pattern.search(text)
+    while first := min(filter(None, (code, match)), key=re.Match.start, default=None):
+        line += text.count("\n", position, first.start())
+        change = None
+        if line not in code_lines:
+            change = _read_code(first) if first is code else edit(first)
+
+        replacement, end = change or (first[0], first.end())
+        pieces += [text[position : first.start()], replacement]
+        line += text.count("\n", first.start(), end)
+        position = end
+
+        if code and code.start() < position:
+            code = _CODE.search(text, position)
+        if match and match.start() < position:
+            match = pattern.search(text, position)
+    return "".join(pieces) + text[position:]
+
+
+def unwrap_mdx_blocks(text: str) -> str:
+    """Remove the fences named `mdx-code-block`, whose content Docusaurus renders as part of the page."""
+    pieces = []
+    copied = position = 0
+    while code := _CODE.search(text, position):
+        position = code.end()
+        if code["fence"]:
+            content_end, position = _find_fence_end(code)
+            if code["info"] == "mdx-code-block":
+                pieces += [text[copied : code.start()], text[code.end() : content_end]]
+                copied = position
+    return "".join(pieces) + text[copied:]
+
+
+def _read_code(start: re.Match[str]) -> Edit | None:
+    text = start.string
+    if start["fence"]:
+        _, end = _find_fence_end(start)
+        return text[start.start() : end], end
+
+    if start["highlight"] and (closing := _HIGHLIGHT_END.search(text, start.end())):
+        return f"````{text[start.end() : closing.start()]}````", closing.end()
+
+    if start["span"]:
+        for closing in _SPAN_END.finditer(text, start.end(), start.end() + _SPAN_CHARACTERS):
+            if closing[0] == start[0]:
+                return text[start.start() : closing.end()], closing.end()
+            if closing[0].startswith("\n"):
+                break
+    return None
+
+
+def _find_fence_end(start: re.Match[str]) -> tuple[int, int]:
+    """Return the span of the closing fence. One that is indented four spaces further is part of the code."""
+    deepest = start.start("fence") - start.start() + 3
+    for closing in _FENCE_END.finditer(start.string, start.end()):
+        if closing[1].startswith(start["fence"]) and closing.start(1) - closing.start() <= deepest:
+            return closing.span()
+    return len(start.string), len(start.string)

@@ -1,0 +1,55 @@
+"""Read the tags of components and templates: where their code ends, and which of their attributes a reader sees."""
+
+from __future__ import annotations
+
+import html
+import re
+
+_SCRIPT_TOKEN = re.compile(
+    r"""(?<!\\)"(?:\\.|[^"\\\n])*+"|(?<![\w\\])'(?:\\.|[^'\\\n])*+'|(?<!\\)`(?:\\[\s\S]|[^`\\])*+`"""
+    r"""|="[^"]*+"|[{}\[\]>]|\n(?=\n\S)|\Z"""
+)
+"""A string of JavaScript or JSX, a bracket, or the end of a block."""
+_ATTRIBUTE = re.compile(r"""(?:(?<![\w-])([\w-]++) ?[=:] ?\{?)?(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)""")
+"""`label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or a value without a name."""
+_TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")
+_TITLES = ("label", "title", "header", "heading", "summary", "question", "caption", "tabname", "tab")
+_NAMES = ("name", "", "value", "path", "query", "body")
+_TEXTS = (*_TITLES, "subtitle", "description", "text", "content", "answer", "message")
+_ADMONITIONS = frozenset(
+    ("note", "tip", "info", "hint", "important", "attention", "caution", "warning", "danger", "error", "deprecated")
+)
+"""The kinds that Docusaurus, Sphinx and GitHub show as the title of an admonition without one."""
+
+
+def find_script_end(text: str, start: int, ending: str) -> int | None:
+    """Return the position after the first `ending` outside JavaScript's strings and brackets."""
+    depth = 0
+    for token in _SCRIPT_TOKEN.finditer(text, start):
+        depth += (token[0] in {"{", "["}) - (token[0] in {"}", "]"})
+        if depth <= 0 and (token[0] or "\n") == ending:
+            return token.end()
+    return None
+
+
+def list_attributes(source: str) -> list[tuple[str, str]]:
+    """Return the quoted values in a tag, each after its name in lower case."""
+    return [(name.lower(), strip_tags("".join(values))) for name, *values in _ATTRIBUTE.findall(source)]
+
+
+def find_label(name: str, attributes: dict[str, str]) -> str:
+    """Return the title that a container shows, or else its kind if it is an admonition."""
+    titles = [attributes[key] for key in (*_TITLES, *_NAMES) if attributes.get(key)]
+    kinds = [name, *(attributes.get(key, "") for key in ("type", "style", "color"))]
+    titles += [kind.capitalize() for kind in kinds if kind.lower() in _ADMONITIONS]
+    return titles[0] if titles else ""
+
+
+def find_text(attributes: dict[str, str], label: str = "") -> str:
+    """Return what a component shows of its attributes besides its `label`, such as a card's description."""
+    return ": ".join(attributes[key] for key in _TEXTS if attributes.get(key, "") not in {"", label})
+
+
+def strip_tags(text: str) -> str:
+    """Return a text on one line, without the tags outside its code."""
+    return " ".join(html.unescape(_TAG.sub(r"\1", text)).split())

@@ -1,0 +1,18 @@
+"""What the import of notes and their recall agree on."""
+
+from __future__ import annotations
+
+import re
+
+LABEL_COLUMNS = ("title", "question", "questions")
+"""The columns of a table with which the text of a shared row begins."""
+_FOLDER_PAGES = frozenset(("index", "_index", "readme", "page", "+page"))
+"""The names that site generators give to the page of a folder."""
+_GENERAL_NAMES = frozenset(("memory", "memories", "note", "notes", "untitled", "user", "agents", "claude", "gemini"))
+_NOTION_ID = re.compile(r" [0-9a-f]{32}$")
+
+
+def name_subject(stem: str, folder: str = "") -> str:
+    """Return the subject that a file's name gives to its notes, or "" for a general name such as `MEMORY`."""
+    name = _NOTION_ID.sub("", folder if stem.casefold() in _FOLDER_PAGES else stem)
+    return "" if name.casefold() in _GENERAL_NAMES else name

@@ -1,0 +1,209 @@
+"""A knowledge base arrives as its readers see it, or the import says what is missing."""
+
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from mnemolog import SHARED, Memory
+from mnemolog.cli.main import main
+from mnemolog.client.importer import import_items, read_exports
+from mnemolog.client.importer.fields import hash_text
+from mnemolog.client.importer.readers.handbook import parse_page
+
+pytestmark = pytest.mark.unit
+RULE = "You get 30 days."
+
+
+def read(page, **options):
+    return [unit.text for unit in parse_page(page.split("\n"), **options).units]
+
+
+@pytest.fixture
+def memory():
+    with Memory(":memory:", model="hashing", settings={"shared": True}) as opened:
+        yield opened
+
+
+def bring(memory, folder, files, user=SHARED, **options):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    return import_items(memory, read_exports([folder]), user=user, **options)
+
+
+def list_texts(memory, user=SHARED, **conditions):
+    return sorted(entry.text for entry in memory.iterate(user=user, **conditions))
+
+
+@pytest.mark.parametrize("is_mdx", [False, True])
+@pytest.mark.parametrize(
+    "container",
+    [
+        '<Tabs>\n<TabItem value="de" label="Germany">\n\nRULE\n\n</TabItem>\n</Tabs>',
+        '<Tabs>\n  <Tab\n    title="Germany"\n    icon={<Flag />}\n  >\n    RULE\n  </Tab>\n</Tabs>',
+        "<Tabs values={[\n{label: 'Germany', value: 'de'}]}><TabItem value='de'>RULE</TabItem></Tabs>",
+        "<Tabs items={['Germany', 'Canada']}>\n<Tabs.Tab>RULE</Tabs.Tab>\n</Tabs>",
+        '```mdx-code-block\n<TabItem label="Germany">\n```\nRULE\n```mdx-code-block\n</TabItem>\n```',
+        ":::note Germany\nRULE\n:::",
+        ":::warning[Germany]{#de}\n\nRULE\n\n:::",
+        "::::{tab-set}\n:::{tab-item} Germany\nRULE\n:::\n::::",
+        "/// tab | Germany\nRULE\n///",
+        '!!! note "Germany"\n\n\n    RULE',
+        '=== "Germany"\n\n    RULE',
+        "Germany\n:   RULE",
+        "> [!note]- Germany\n> RULE",
+        "<details>\n<summary><b>Germany</b></summary>\n\nRULE\n\n</details>",
+        "<details><summary>Germany</summary><p>RULE</p></details>",
+        '{{< tabs "leave" >}}\n{{% tab name="Germany" %}}\nRULE\n{{% /tab %}}\n{{< /tabs >}}',
+        '{% tabs %}\n{% tab title="Germany" %}\nRULE\n{% endtab %}\n{% endtabs %}',
+    ],
+)
+def test_a_label_holds_until_its_container_closes(container, is_mdx):
+    page = f"# Leave\n\n{container.replace('RULE', RULE)}\n\nAsk first."
+    assert read(page, is_mdx=is_mdx) == [f"Leave / Germany: {RULE}", "Leave: Ask first."]
+
+
+@pytest.mark.parametrize(
+    ("page", "units"),
+    [
+        ('Send:\n\n=== "UK"\n    - a\n\n=== "US"\n    - b', ["UK: Send:\n- a", "US: Send:\n- b"]),
+        ("1. a\n\n:::danger\nHot.\n:::\n\n2. b", ["1. a\nDanger: Hot.\n2. b"]),
+        ("- a\n  :::tip UK\n  b\n  :::\n- c\n\nEnd.", ["- a\nUK:\nb\n- c", "End."]),
+        ("## A\n:::tip UK\n## B\nIn.\n:::\nOut.", ["B / UK: In.", "A: Out."]),
+        (":::tip Never lend a key\n:::\n\n> [!tip] Lock up", ["Never lend a key", "Lock up"]),
+        ("{% if uk %}\n28.\n{% else %}\n20.\n{% endif %}", ["if uk: 28.", "not if uk: 20."]),
+        ("![a](a.png)\n\n[TOC]\n\n{: .wide}\n\n<Cards />\n\n{{< toc >}}\n\n:::\n\n![[a.png]]", []),
+    ],
+)
+def test_containers_keep_a_rule_whole_and_markup_alone_is_no_unit(page, units):
+    assert read(page) == units
+
+
+def test_mdx_is_read_without_its_code():
+    code = "import {\n  A,\n} from './a'\nexport const B = () => {\n\n  return <b>it's</b>\n}\n\n{rows.map(show)}"
+    assert read(f'{code}\n\n## Pay {{#pay}}\n\n<B>Taxis</B> are{{" "}}paid.', is_mdx=True) == ["Pay: Taxis are paid."]
+
+
+@pytest.mark.parametrize(
+    "comment", ["<!-- X -->", "{/* X */}", "%%X%%", "{%- comment -%}X{% endcomment %}", "{% # X %}", "{{/* X */}}"]
+)
+def test_a_comment_is_hidden_everywhere_but_in_code(comment):
+    for page in ("Ten. @", "## A @\nTen.", "- a @\n    - b @", "| A |\n|---|\n@\n| b @ |", "> a ` @\n\nb `"):
+        for hidden in ("35", "\n\n# 35\n\n```\n35\n"):
+            assert read(page.replace("@", comment.replace("X", hidden))) == read(
+                page.replace("@\n|", "|").replace("@", "")
+            )
+    for code in (f"Write `{comment}`.", f"```\n{comment}\n```", f"    {comment} a"):
+        assert read(code) == [code.strip()]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Write 50%% or 60%% there.",
+        "Use %%time or %%bash.",
+        "Dear <Name>, return a List<String> of {id}.",
+        "import duties from 'Norway' are paid.",
+        "export licences are needed.",
+        "A comment begins with <!-- in HTML.",
+        "<https://example.com>",
+    ],
+)
+def test_prose_that_looks_like_markup_stays(text):
+    assert read(text) == [text]
+
+
+def test_a_page_without_a_title_has_its_files_name(memory, tmp_path):
+    pages = {
+        "Germany.md": "## Leave\n30.",
+        "Canada/index.mdx": "15.",
+        f"Spain {'0a' * 16}.md": "# Leave\n22.\n# Pay\nMonthly.",
+        "fr.md": "# France\n25.",
+    }
+    bring(memory, tmp_path, pages)
+    assert list_texts(memory) == [
+        "Canada: 15.",
+        "France: 25.",
+        "Germany / Leave: 30.",
+        "Spain / Leave: 22.",
+        "Spain / Pay: Monthly.",
+    ]
+
+
+def test_the_report_names_other_documents_drafts_and_an_open_comment(memory, tmp_path):
+    files = dict.fromkeys(["a.pdf", "more/b.PDF", "c.docx", "d.png"], "")
+    bring(None, tmp_path / "pages", files | {"new.md": "---\ndraft: true\n---\nSoon.\n\n<!-- 35"})
+    for path in (tmp_path / "pages", shutil.make_archive(tmp_path / "pages", "zip", tmp_path / "pages")):
+        report = import_items(memory, read_exports([path]), user=SHARED)
+        assert (report.unread_documents, report.failed) == ({".pdf": 2, ".docx": 1}, 0)
+        assert report.drafts[0].endswith("new.md")
+        assert "never closed" in report.notices[0]
+
+
+@pytest.mark.parametrize(("name", "text"), [("a.pdf", "%PDF-1.7"), ("a.html", '<script>\n{"a": 1}'), ("a.doc", "\0")])
+def test_a_document_that_is_named_alone_gets_advice(tmp_path, capsys, name, text):
+    (tmp_path / name).write_text(text)
+    assert main(["import", str(tmp_path / name), "--user", "ann", "--data", str(tmp_path / "data")]) == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "markitdown" in line
+
+
+def test_a_page_that_a_program_has_filtered_shares_no_comment(memory, tmp_path):
+    (tmp_path / "a.md").write_text("Ten. <!-- Or 35. -->\n\n%%\n\n- Or 40.\n\n%%\n\nThe code is 7.")
+    import_items(memory, (note for note in read_exports([tmp_path]) if "code" not in note.text), user=SHARED)
+    assert list_texts(memory) == ["Ten."]
+
+
+@pytest.mark.parametrize("separator", ",;\t|")
+@pytest.mark.parametrize("header", ["Question,Answer,Note", "title,content,note", "question,text,note"])
+def test_a_shared_row_keeps_its_question_and_a_personal_one_its_text(memory, tmp_path, header, separator):
+    table = f"{header}\nDogs?,Yes.,old\nPool?,Yes.,new\nPool?,Yes.,twice\n".replace(",", separator)
+    bring(memory, tmp_path, {"faq.csv": table})
+    assert list_texts(memory) == ["Dogs?: Yes.", "Pool?: Yes."]
+    assert bring(memory, tmp_path, {}).new_memories == 0
+
+    bring(memory, tmp_path, {}, user="ann")
+    assert list_texts(memory, "ann") == ["new", "old", "twice"]
+
+
+def test_the_rows_of_an_earlier_release_get_their_questions_and_keep_their_pins(memory, tmp_path):
+    (tmp_path / "faq.csv").write_text("id,question,text\n,Dogs?,Yes.\n,Pool?,Yes.\n,Cats?,No.\nq4,Bar?,At six.")
+    import_items(memory, [replace(row, forms=None) for row in read_exports([tmp_path])], user=SHARED)
+    for entry in memory.list(user=SHARED):
+        memory.retire(entry.id) if entry.text == "No." else memory.update(entry.id, pinned=True)
+
+    preview = bring(memory, tmp_path, {}, write=False)
+    assert bring(memory, tmp_path, {}) == preview
+    assert "its pin moves" in " ".join(preview.notices)
+    assert list_texts(memory) == list_texts(memory, pinned=True) == ["Bar?: At six.", "Dogs?: Yes.", "Pool?: Yes."]
+    again = bring(memory, tmp_path, {})
+    assert (again.new_memories, again.retired) == (0, 0)
+
+
+def share_as_released(memory, path, paragraphs):
+    """Store each paragraph under its heading and with its markup, as release 0.6.0 did."""
+    path.write_text("\n\n".join(["## Leave", *paragraphs]))
+    metadata = {"source": path.stem, "origin": hash_text(str(path.resolve())), "folders": "", "section": "Leave"}
+    texts = [f"Leave: {paragraph}" for paragraph in paragraphs]
+    return [memory.add(text, user=SHARED, key=f"notes/{hash_text(text)}", metadata=metadata) for text in texts]
+
+
+def test_pins_corrections_and_retirements_hold_for_the_new_forms_of_an_earlier_release(memory, tmp_path):
+    paragraphs = [
+        f"{RULE} <!-- If they press us hard, then we may well give 35. -->",
+        ":::tip\nAsk Bob.\n:::",
+        "Fax us.",
+    ]
+    pinned, corrected, retired = share_as_released(memory, tmp_path / "Germany.md", paragraphs)
+    memory.update(pinned.id, pinned=True)
+    memory.update(corrected.id, text="Ask Eve.")
+    memory.retire(retired.id)
+
+    preview = bring(memory, tmp_path, {}, write=False)
+    assert bring(memory, tmp_path, {}) == preview
+    assert "new forms" in " ".join(preview.notices)
+    assert list_texts(memory) == ["Ask Eve.", f"Germany / Leave: {RULE}"]
+    assert list_texts(memory, pinned=True) == [f"Germany / Leave: {RULE}"]
+    again = bring(memory, tmp_path, {})
+    assert (again.new_memories, again.retired, again.kept) == (0, 0, 2)
