@@ -3,6 +3,7 @@
 1. A deployment has one collection for each model and revision. The alias `…-memories` points to the one in use.
 2. While the alias points to another model's collection, only a migration (`migration.py`) may create a new one.
 3. Errors of the server or the network become Unavailable; a missing collection raises CollectionMissing.
+4. The writes of a shard go through one of its live replicas, so all replicas apply them in the same order.
 """
 
 from __future__ import annotations
@@ -21,10 +22,14 @@ from qdrant_client.http.exceptions import ResponseHandlingException, UnexpectedR
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.model_files import identify_model
-from mnemolog.projections.vectors.points import OWNER, TENANT, ModelMismatchError
+from mnemolog.projections.vectors.points import OWNER, TENANT, IndexFull, ModelMismatchError
 
 GONE = "gone"
 REQUEST = "request"
+MESSAGE_CHECKPOINTS = "message_checkpoints"
+"""In a collection's metadata: a partition without a checkpoint for its messages is embedded from its start."""
+_ORDERING = models.WriteOrdering.MEDIUM
+"""With `STRONG`, a shard keeps its leader even if that is dead."""
 _OLDEST_VERSION = (1, 17)
 """The first version with both conditional upserts and update-only writes."""
 _SLUG_CHARACTERS = 80
@@ -74,7 +79,7 @@ def translate_errors() -> Iterator[None]:
     try:
         yield
     except UnexpectedResponse as error:
-        detail = error.content.decode("utf-8", "replace")[:300]
+        detail = _read_detail(error)
         if error.status_code == HTTPStatus.NOT_FOUND:
             raise CollectionMissing(_describe_missing(detail)) from error
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
@@ -94,6 +99,11 @@ def translate_errors() -> Iterator[None]:
         raise CollectionMissing(_describe_missing(str(error))) from error
 
 
+def _read_detail(error: UnexpectedResponse) -> str:
+    """Return the server's reason without the request's duration, so that a lasting error is logged only once."""
+    return error.content.decode("utf-8", "replace").partition(',"time":')[0][:300]
+
+
 def _describe_missing(detail: str) -> str:
     return f"Qdrant has no collection for this embedding model; a vectors worker creates and fills it: {detail}"
 
@@ -103,6 +113,49 @@ def require_completed(result: models.UpdateResult) -> None:
     if result.status != models.UpdateStatus.COMPLETED:
         message = f"Qdrant did not finish a write in time ({result.status}); it will be sent again"
         raise Unavailable(message)
+
+
+async def upsert(client: AsyncQdrantClient, collection: Collection, writes: Sequence[models.PointsList]) -> None:
+    """Write lists of points in order, and wait until they are applied. Raises IndexFull, or else Unavailable."""
+    operations = [models.UpsertOperation(upsert=points) for points in writes]
+    with translate_errors():
+        try:
+            results = await client.batch_update_points(collection.name, operations, wait=True, ordering=_ORDERING)
+        except UnexpectedResponse as error:
+            # Each limit of Qdrant's strict mode has words of its own, but all have the status 400.
+            is_limited = error.status_code in {HTTPStatus.BAD_REQUEST, HTTPStatus.INSUFFICIENT_STORAGE}
+            if not is_limited and b"No space left" not in error.content:
+                raise
+            message = f"Qdrant accepts no new points, so only erasures go on: {_read_detail(error)}"
+            raise IndexFull(message) from error
+
+    for result in results:
+        require_completed(result)
+
+
+async def delete(client: AsyncQdrantClient, collection: Collection, points: Sequence[str] | models.Filter) -> None:
+    """Delete points by their ids or by a filter, and wait until that is applied. Raises Unavailable."""
+    selector = points if isinstance(points, models.Filter) else models.PointIdsList(points=list(points))
+    with translate_errors():
+        require_completed(await client.delete(collection.name, selector, wait=True, ordering=_ORDERING))
+
+
+async def explain_single_copy(client: AsyncQdrantClient, collection: Collection) -> str:
+    """Return a warning if a collection on a cluster has no replicas; else "", as when the key may not see the nodes."""
+    try:
+        with translate_errors():
+            nodes = len(getattr(await client.cluster_status(), "peers", ()))
+            copies = (await client.get_collection(collection.name)).config.params.replication_factor or 1
+    except (Unavailable, NotImplementedError):  # The client's local mode has no cluster.
+        return ""
+
+    if nodes <= 1 or copies > 1:
+        return ""
+    return (
+        f"Qdrant has {nodes} nodes, but only a single copy of each shard of {collection.name}, so one dead node stops"
+        " search by meaning and the erasure of vectors. Restart the workers with MNEMOLOG_QDRANT_REPLICAS=2 or more,"
+        " then delete the collection; they fill it again"
+    )
 
 
 async def ensure(client: AsyncQdrantClient, collection: Collection) -> None:
@@ -180,10 +233,10 @@ async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
 
 async def switch_alias(client: AsyncQdrantClient, collection: Collection) -> None:
     """Point the alias to this collection, atomically."""
-    delete = models.DeleteAlias(alias_name=collection.alias)
+    old_alias = models.DeleteAlias(alias_name=collection.alias)
     with translate_errors():
         await client.update_collection_aliases(
-            [models.DeleteAliasOperation(delete_alias=delete), _make_alias_operation(collection)]
+            [models.DeleteAliasOperation(delete_alias=old_alias), _make_alias_operation(collection)]
         )
 
 
@@ -217,7 +270,7 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
                 shard_number=collection.shards or None,
                 replication_factor=collection.replicas or None,
                 optimizers_config=_VACUUM,
-                metadata={"model": collection.model, "dimension": collection.dimension},
+                metadata={"model": collection.model, "dimension": collection.dimension, MESSAGE_CHECKPOINTS: True},
             )
         elif collection.on_disk:
             await _move_vectors_to_disk(client, collection)
@@ -225,6 +278,8 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
 
+    # Even an index that exists is a change for the whole cluster, which would wait for a dead node.
+    indexed_fields = (await client.get_collection(collection.name)).payload_schema
     keyword = models.KeywordIndexType.KEYWORD
     integer = models.IntegerIndexType.INTEGER
     for name, schema in (
@@ -233,7 +288,8 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
         (REQUEST, models.IntegerIndexParams(type=integer, range=False, lookup=True)),
         (GONE, models.IntegerIndexParams(type=integer, range=True, lookup=False)),
     ):
-        require_completed(await client.create_payload_index(collection.name, name, schema, wait=True))
+        if name not in indexed_fields:
+            require_completed(await client.create_payload_index(collection.name, name, schema, wait=True))
 
 
 async def _move_vectors_to_disk(client: AsyncQdrantClient, collection: Collection) -> None:

@@ -9,8 +9,9 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import PointKind, Scope
+from mnemolog.projections.qdrant_index.checkpoints import read_copies
 from mnemolog.projections.qdrant_index.client import GONE, Collection, collections, translate_errors
-from mnemolog.projections.vectors.points import OFFSET, OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
+from mnemolog.projections.vectors.points import OWNER, PARTITION, TENANT, VERSION, make_checkpoint_id, owner
 
 _PAGE_POINTS = 500
 
@@ -30,9 +31,8 @@ class QdrantDump:
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
-        with translate_errors():
-            records = await self._client.retrieve(self._name, [str(make_checkpoint_id(partition))], [OFFSET])
-        return int(records[0].payload[OFFSET]) if records and records[0].payload else None
+        stored, _ = await read_copies(self._client, self._name, make_checkpoint_id(partition))
+        return stored.offset if stored else None
 
     async def points(self) -> AsyncIterator[StoredPoint]:
         """Yield all points except checkpoints, requests and markers of removed points."""

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from qdrant_client import AsyncQdrantClient, models
 
-from mnemolog.projections.qdrant_index.client import REQUEST, Collection, ensure, translate_errors
+from mnemolog.projections.qdrant_index.client import REQUEST, Collection, translate_errors
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest
 
 _NAMESPACE = uuid.UUID("0b6f1f5e-6a53-5c0e-9d41-726571756573")
@@ -24,10 +24,6 @@ class RequestQueue:
     def __init__(self, client: AsyncQdrantClient, collection: Collection) -> None:
         self._client = client
         self._collection = collection
-
-    async def prepare(self) -> None:
-        """Create the collection, or add the index of requests to that of an earlier release."""
-        await ensure(self._client, self._collection)
 
     async def send(self, request: EmbeddingRequest) -> None:
         """Add a request, without waiting until it is applied. A duplicate replaces the earlier request."""

@@ -10,8 +10,9 @@
    restored meanwhile may lack them.
 5. Facts that change no memory move the stored checkpoint only occasionally. Replaying them after a crash is harmless.
 6. Points have the version of the fact that set the text, so a late write cannot replace a newer one.
-7. The points of erased messages are removed here, too. `MessageIndexer` makes them.
+7. The points of erased messages are removed here, too. `MessageIndexer` and `MessageFeed` make them.
 8. If the index's checkpoint does not match the log, the partition's points are deleted and made again.
+9. While the model is unavailable or the index is full, removals go on.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Executor
+from contextlib import suppress
 from typing import NamedTuple
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
@@ -45,6 +47,7 @@ from mnemolog.domain.values.packing import take_within
 from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord
 from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.embedding.encoding import Encoding, Steps, advance, encode_in_steps, report_unembedded
+from mnemolog.projections.vectors.points import IndexFull
 from mnemolog.projections.views import keys as names
 
 _log = logging.getLogger(__name__)
@@ -135,6 +138,9 @@ class Indexer:
         self._next_look = 0.0
         self._removed_ids: set[str] = set()
         """Memories removed while the current batch is being embedded."""
+        self._is_full = False
+        self._removals_offset = 0
+        """Up to where removals were applied while the next batch could not be."""
 
     async def step(self) -> int:
         """Index the next batch, then look ahead; return the number of records in the batch."""
@@ -145,6 +151,17 @@ class Indexer:
         if not self.behind:
             return 0
 
+        try:
+            if self._is_full:  # Try a small write first, or each retry would embed the batch again.
+                await self._vectors.apply(self._partition, (), (), self._stored)
+                self._is_full = False
+            return await self._index_batch(end)
+        except IndexFull:
+            self._is_full = True
+            await self._apply_removals(end)
+            raise
+
+    async def _index_batch(self, end: int) -> int:
         page = await self._log.facts(self._partition, self.offset, BATCH)
         records = take_within(
             [record for record in page if record.offset < end], _BATCH_CHARACTERS, _estimate_characters
@@ -178,14 +195,14 @@ class Indexer:
 
         points = [point for point in points if not self._is_outdated(point)]
         points += [self._ahead[text.id] for text in scoped if self._is_ahead(text)]
-        self._reached = advance_checkpoint(self._reached, records)
-        self.offset = self._reached.offset
+        reached = advance_checkpoint(self._reached, records)
+        is_due = reached.offset - self._stored.offset > _CHECKPOINT_FACTS
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if removed_ids or any(map(_is_about_memory, records)) or self.offset - self._stored.offset > _CHECKPOINT_FACTS:
-            await self._vectors.apply(
-                self._partition, points, await self._list_removals(records, removed_ids), self._reached
-            )
-            self._stored = self._reached
+        if removed_ids or any(map(_is_about_memory, records)) or is_due:
+            await self._vectors.apply(self._partition, points, await self._list_removals(records, removed_ids), reached)
+            self._stored = reached
+        self._reached = reached
+        self.offset = reached.offset
 
         for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
             self._ahead.pop(identifier, None)
@@ -220,7 +237,7 @@ class Indexer:
         if stored == self._stored:
             return
 
-        if not await self._matches_log(stored):
+        if not await belongs_to_log(self._log, self._partition, stored):
             _log.error(
                 "partition %d: the index contains facts up to offset %d that the log no longer has; it is rebuilt",
                 self._partition,
@@ -236,22 +253,19 @@ class Indexer:
             raise Unavailable(message)
 
         self._stored = self._reached = stored
-        self.offset = self._lookahead_offset = stored.offset
+        self.offset = self._lookahead_offset = self._removals_offset = stored.offset
         self._ahead.clear()
 
-    async def _matches_log(self, stored: Checkpoint) -> bool:
-        if stored.position == START:  # Up to 0.3.0, an index stored only the offset.
-            return stored.offset <= await self._log.end(self._partition)
-        return await matches_log(self._log, self._partition, stored)
-
     async def _apply_removals(self, end: int) -> None:
-        """Apply the removals before `end`, so that no erasure waits for an unavailable embedding endpoint."""
-        offset = self.offset
+        """Apply the removals before `end`, so that no erasure waits for an embedding endpoint or for disk space."""
+        offset = max(self.offset, self._removals_offset)
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
             _, removed_ids = changes(records)
             if removed_ids and (stored := await self._vectors.find_stored(sorted(removed_ids))):
-                await self._vectors.apply(self._partition, (), stored, self._stored)
+                with suppress(IndexFull):  # The points are deleted, and get their tombstones with their own batch.
+                    await self._vectors.apply(self._partition, (), stored, self._stored)
             offset = records[-1].offset + 1
+            self._removals_offset = min(offset, end)
 
     async def _look_ahead_if_due(self) -> None:
         """Look ahead now and then while a batch is being embedded."""
@@ -382,6 +396,13 @@ class Indexer:
         if self._budget.threads is None:
             return advance(steps)
         return await asyncio.get_running_loop().run_in_executor(self._budget.threads, advance, steps)
+
+
+async def belongs_to_log(log: Log, partition: int, stored: Checkpoint) -> bool:
+    """Return whether an index's checkpoint was made from this log. Raises Unavailable."""
+    if stored.position == START:  # It has only an offset, as all had up to 0.3.0.
+        return stored.offset <= await log.end(partition)
+    return await matches_log(log, partition, stored)
 
 
 def _is_about_memory(record: FactRecord) -> bool:

@@ -135,7 +135,7 @@ async def test_a_collection_restored_from_an_older_state_says_how_far_it_had_com
     await made.apply(0, [point(1)], [], 5)
     await made.apply(0, [point(2)], [], 9)
     restored = another(shared)
-    restored._seen[0] = 9
+    await restored.checkpoint(0)
     await restored.apply(0, [], [], 5)
     await shared.client.delete(shared.where.name, [identifier(2)])
     await made.apply(0, [point(3)], [], 12)
@@ -274,7 +274,7 @@ def test_a_server_that_refuses_is_unavailable_and_says_why(status: int, says: ob
     @story
     async def told() -> None:
         vectors = QdrantVectors(connect(url, "a key"), Collection("test", MODEL, DIMENSION))
-        vectors._seen[0] = None
+        vectors._checkpoints._seen[0] = {}
         with pytest.raises(Unavailable, match=must):
             await vectors.apply(0, [point(1)], [], 1)
         await vectors.close()

@@ -1,7 +1,8 @@
 """A small HTTP front on qdrant-client's local mode, which several processes can share where no Qdrant can be had.
 
-It has only the routes that the adapter calls, and passes the adapter's contract suite. Each write is in its folder
-before it is answered, so it can be killed like a server. Run it as `python qdrant_front.py PORT FOLDER`.
+It imitates one limit of strict mode, and a number of shards. It has only the routes that the adapter calls, and
+passes the adapter's contract suite. Each write is in its folder before it is answered, so it can be killed like a
+server. Run it as `python qdrant_front.py PORT FOLDER`.
 """
 
 import json
@@ -30,6 +31,7 @@ class Front:
         self._local = QdrantLocal(folder, force_disable_check_same_thread=True)
         self._lock = threading.Lock()
         self._request_ids = defaultdict(set)
+        self._full_names = set()
         for name, collection in self._local.collections.items():
             self._skip_flushes(collection)
             self._request_ids[name] = {id_ for id_, at in collection.ids.items() if REQUEST in collection.payload[at]}
@@ -51,6 +53,7 @@ class Front:
         local = self._local
         routes = {
             "GET /aliases": local.get_aliases,
+            "GET /cluster": lambda: {"status": "disabled"},
             "GET /collections": local.get_collections,
             "POST /collections/aliases": lambda: local.update_collection_aliases(
                 models.ChangeAliasesOperation(**body).actions
@@ -81,12 +84,19 @@ class Front:
         if self._local.collection_exists(name):
             raise ConflictError
         self._local.create_collection(name, request.vectors, metadata=request.metadata)
+        self._local.collections[name].config.shard_number = request.shard_number
         self._skip_flushes(self._local.collections[name])
         return True
 
     def _update(self, name, request):
-        """Only record where the vectors should be, since the local mode has them in memory anyway."""
-        self._local.collections[name].config.vectors.on_disk = request.vectors[""].on_disk
+        if request.vectors:  # This is only recorded, since the local mode has the vectors in memory anyway.
+            self._local.collections[name].config.vectors.on_disk = request.vectors[""].on_disk
+        if request.metadata:
+            self._local.update_collection(name, metadata=request.metadata)
+        if request.strict_mode_config:
+            self._full_names.discard(name)
+            if request.strict_mode_config.enabled:
+                self._full_names.add(name)
         return True
 
     @staticmethod
@@ -97,6 +107,9 @@ class Front:
     def _write(self, name, operations):
         for operation in operations:
             points = operation.get("upsert", {}).get("points", ())
+            if points and name in self._full_names:
+                message = "Bad request: Max points count limit of 1 reached!"
+                raise ValueError(message)
             self._request_ids[name].update(point["id"] for point in points if REQUEST in point.get("payload", ()))
         return self._local.batch_update_points(name, models.UpdateOperations(operations=operations).operations)
 

@@ -1,0 +1,93 @@
+"""Run a `MessageFeed` for each partition of a `vectors` worker, so that all messages get their vectors."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import cast
+
+from mnemolog.cluster.clients import cluster
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.projections.qdrant_index.index import QdrantVectors
+from mnemolog.projections.vectors.message_feed import BATCH_MESSAGES, BatchEmbedder, MessageFeed
+from mnemolog.providers.embedding_model import LazyIndex
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+_log = logging.getLogger(__name__)
+_RETRY_SECONDS = 0.5
+
+
+@asynccontextmanager
+async def open_log(settings: Settings) -> AsyncIterator[Log]:
+    """Provide a reader of the log with a position of its own. Its first read connects."""
+    log = KafkaLog(cluster(settings, "vectors").for_followers())
+    try:
+        yield log
+    finally:
+        await log.close()
+
+
+class MessageFeeds:
+    """The feeds of a worker. With `MNEMOLOG_QDRANT_MESSAGES=searched`, none starts."""
+
+    def __init__(self, settings: Settings, log: Log, index: LazyIndex, embedder: BatchEmbedder) -> None:
+        self._settings = settings
+        self._log = log
+        self._index = index
+        self._embedder = embedder
+        self._feeds: dict[int, MessageFeed] = {}
+        self._is_prepared = False
+        self._preparing = asyncio.Lock()
+        self._trouble = ""
+
+    async def prepare(self) -> bool:
+        """Settle where the feeds begin in an earlier release's collection; return whether they can start.
+
+        A failure is only logged, as erasures must not wait for this.
+        """
+        if self._is_prepared or not self._index.ready or not self._settings.embeds_all_messages():
+            return self._is_prepared
+
+        try:
+            async with self._preparing:
+                await self._get_index().skip_earlier_messages(self._log, self._settings.partitions)
+            self._is_prepared = True
+        except Unavailable as error:
+            if self._trouble != str(error):
+                _log.warning("embedding messages is delayed: %s; retrying", error)
+            self._trouble = str(error)
+        return self._is_prepared
+
+    async def run(self, condition: PartitionHealth) -> None:
+        """Embed a partition's messages until cancelled. `condition` tells how far its indexer is."""
+        if not self._settings.embeds_all_messages():
+            await asyncio.Future()
+        while not await self.prepare():  # noqa: ASYNC110 -- no event signals a repair
+            await asyncio.sleep(_RETRY_SECONDS)
+
+        partition = condition.partition
+        async with open_log(self._settings) as tail_log, open_log(self._settings) as backlog_log:
+            feed = MessageFeed(
+                partition, (tail_log, backlog_log), self._get_index(), self._embedder, lambda: condition.at
+            )
+            self._feeds[partition] = feed
+            try:
+                await feed.run()
+            finally:
+                del self._feeds[partition]
+
+    def keeps_up(self, partition: int) -> bool:
+        """Return whether a partition's new messages will be in its next batch."""
+        return partition in self._feeds and self._feeds[partition].count_backlog() <= BATCH_MESSAGES
+
+    def count_backlog(self) -> int:
+        """Return how many messages of this worker's partitions are waiting. Any thread may call this."""
+        return sum(feed.count_backlog() for feed in list(self._feeds.values()))
+
+    def _get_index(self) -> QdrantVectors:
+        return cast("QdrantVectors", self._index.require_index())

@@ -1,0 +1,144 @@
+"""The checkpoints in a collection on a Qdrant server.
+
+1. A partition's points lie in all shards, and a shard may be lost or restored alone. So each shard has a copy of the
+   checkpoint, and the lowest copy counts.
+2. A copy is replaced only if it still has the offset that its writer has read. So a batch cannot hide a loss.
+3. The first copy says how many there are. Releases up to 0.6.0 read and write only that one, without the number.
+4. A write that fails may have reached only some replicas of a shard, whose copies would then never agree again. So it
+   is rolled back before the next read.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from qdrant_client import AsyncQdrantClient, models
+
+from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.qdrant_index.client import Collection, CollectionMissing, translate_errors, upsert
+from mnemolog.projections.qdrant_index.shards import spread_id
+from mnemolog.projections.vectors.points import (
+    CHECKPOINT_FIELDS,
+    OFFSET,
+    IndexFull,
+    decode_checkpoint,
+    encode_checkpoint,
+    make_checkpoint_id,
+)
+
+_COPIES = "copies"
+_BEGINNING = Checkpoint(0)
+_Copies = Mapping[str, Checkpoint]
+"""The copies of one checkpoint, by the ids of their points."""
+
+
+def make_message_checkpoint_id(partition: int) -> uuid.UUID:
+    """Return the id of the checkpoint up to which a partition's messages are embedded."""
+    return uuid.uuid5(make_checkpoint_id(partition), "messages")
+
+
+async def read_copies(
+    client: AsyncQdrantClient, name: str, first_id: uuid.UUID, expected_count: int = 1
+) -> tuple[Checkpoint | None, _Copies]:
+    """Return the checkpoint that counts, or None if a copy is missing, and the copies found. Raises Unavailable."""
+    ids = spread_id(first_id, expected_count)
+    with translate_errors():
+        records = await client.retrieve(name, list(ids), [*CHECKPOINT_FIELDS, _COPIES])
+    payloads = {str(record.id): record.payload for record in records if record.payload}
+    copies = {identifier: decode_checkpoint(fields) for identifier, fields in payloads.items()}
+
+    count = payloads.get(ids[0], {}).get(_COPIES)
+    if count is None:
+        return copies.get(ids[0]), copies
+    if count != expected_count:
+        return await read_copies(client, name, first_id, count)
+    if len(copies) < count:
+        return None, copies
+    return min(copies.values(), key=lambda copy: copy.offset), copies
+
+
+class Checkpoints:
+    """One kind of checkpoint, for each partition. All coroutines raise Unavailable."""
+
+    def __init__(
+        self, client: AsyncQdrantClient, get_collection: Callable[[], Collection], make_id: Callable[[int], uuid.UUID]
+    ) -> None:
+        self._client = client
+        self._get_collection = get_collection
+        self._make_id = make_id
+        self._seen: dict[int, _Copies] = {}
+        self._unconfirmed: dict[int, _Copies] = {}
+        self._shards: dict[int, int] = {}
+        """The collection's number of shards, as each partition's writer has looked it up."""
+
+    def is_loaded(self, partition: int) -> bool:
+        """Return whether a partition's checkpoint was read, as it must be before its batch is written."""
+        return partition in self._seen
+
+    async def load(self, partition: int) -> Checkpoint | None:
+        """Return a partition's checkpoint, or None. The next `save` replaces only that. Raises CollectionMissing."""
+        await self._roll_back(partition)
+
+        name = self._get_collection().name
+        expected_count = len(self._seen.get(partition, ())) or 1
+        try:
+            stored, self._seen[partition] = await read_copies(
+                self._client, name, self._make_id(partition), expected_count
+            )
+        except CollectionMissing:
+            self._seen[partition] = {}
+            raise
+        return stored
+
+    async def save(self, partition: int, checkpoint: Checkpoint) -> None:
+        """Move each copy that has not changed since it was read. Without a read, only missing copies are written."""
+        seen = self._seen.setdefault(partition, {})
+        if len(seen) != self._shards.get(partition):
+            with translate_errors():
+                description = await self._client.get_collection(self._get_collection().name)
+            self._shards[partition] = description.config.params.shard_number or 1
+
+        copies = dict.fromkeys(spread_id(self._make_id(partition), self._shards[partition]), checkpoint)
+        try:
+            await self._replace(partition, seen, copies)
+        except (IndexFull, CollectionMissing):
+            raise
+        except Unavailable:
+            self._unconfirmed[partition] = copies
+            raise
+        self._seen[partition] = copies
+
+    async def _roll_back(self, partition: int) -> None:
+        attempted = self._unconfirmed.get(partition)
+        if attempted is None:
+            return
+
+        seen = self._seen[partition]
+        # Never forwards: the failed write may itself have been a step back.
+        earlier = {
+            identifier: min(copy, seen.get(identifier, _BEGINNING), key=lambda checkpoint: checkpoint.offset)
+            for identifier, copy in attempted.items()
+        }
+        with suppress(IndexFull, CollectionMissing):
+            await self._replace(partition, attempted, earlier)
+        self._unconfirmed.pop(partition, None)
+
+    async def _replace(self, partition: int, old: _Copies, new: _Copies) -> None:
+        """Write the `new` copies where the `old` ones are still stored. A missing copy is like one at offset 0."""
+        collection = self._get_collection()
+        points_by_offset = defaultdict[int, list[models.PointStruct]](list)
+        for identifier, checkpoint in new.items():
+            fields = encode_checkpoint(partition, checkpoint) | {_COPIES: len(new)}
+            point = models.PointStruct(id=identifier, vector=[0.0] * collection.dimension, payload=fields)
+            points_by_offset[old.get(identifier, _BEGINNING).offset].append(point)
+
+        writes = []
+        for offset, points in reversed(points_by_offset.items()):  # The first copy announces the others: it goes last.
+            unmoved = models.Filter(must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=offset))])
+            mode = models.UpdateMode.UPDATE_ONLY if offset else models.UpdateMode.UPSERT
+            writes.append(models.PointsList(points=points, update_filter=unmoved, update_mode=mode))
+        await upsert(self._client, collection, writes)

@@ -1,0 +1,290 @@
+"""Embed all messages of a partition in the order of the log, in the time that more urgent work leaves.
+
+1. One task follows the end of the log and counts the messages, so the backlog is known even while nothing is embedded.
+   It queues the first few thousand. The others are read again in their turn, so memory does not grow with the backlog.
+2. Another task embeds them, across owners. It stays behind the `Indexer`, which has checked the views, and it takes the
+   texts from the views, so an erased message never reaches the model.
+3. The checkpoint follows each batch. If it goes back, the index has lost points, and the feed starts again from there.
+4. Messages that have a vector are skipped: a search may have requested them from the `MessageIndexer`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import NamedTuple, Protocol, TypeVar
+
+from mnemolog.domain.aggregates.message import MessageAdded, message_of
+from mnemolog.domain.erasure.owner import is_visible
+from mnemolog.domain.ports.checkpoints import advance_checkpoint
+from mnemolog.domain.ports.storage import Checkpoint, Embedder, Log, Point, Row, Scope, Store
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.packing import take_within
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.projections.embedding.encoding import advance
+from mnemolog.projections.embedding.model_thread import ModelThread
+from mnemolog.projections.recall.message_vectors import MessageVectors, cut_for_model
+from mnemolog.projections.vectors.indexer import belongs_to_log
+from mnemolog.projections.vectors.message_indexer import encode_messages, make_message_point
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+from mnemolog.projections.words.long_texts import process_rows
+
+_log = logging.getLogger(__name__)
+_T = TypeVar("_T")
+BATCH_MESSAGES = 128
+_BATCH_BYTES = 96 << 10
+"""The size of a batch's facts. The model returns 1.5 kB for each of their tokens."""
+_QUEUED_MESSAGES = 2_000
+_PAGE_FACTS = 500
+_CHECKPOINT_FACTS = 1_000
+"""Facts without a message move the checkpoint only in steps of this size."""
+_CHECK_SECONDS = 5.0
+"""How often the stored checkpoint is read, to notice a loss."""
+_POLL_SECONDS = 0.02
+_RETRY_SECONDS = 1.0
+
+
+class FeedCheckpoints(Protocol):
+    """The checkpoints of messages, which are kept in the index, and are lost with it."""
+
+    async def load_message_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return up to where a partition's messages are embedded. Raises Unavailable."""
+
+    async def save_message_checkpoint(self, partition: int, checkpoint: Checkpoint) -> None:
+        """Move the checkpoint, unless it has changed since it was loaded. Raises Unavailable."""
+
+
+class _Message(NamedTuple):
+    """A message that waits for its vector: the size of its fact in bytes, and the checkpoint after that fact."""
+
+    tenant: str
+    id: str
+    size: int
+    checkpoint: Checkpoint
+
+
+class BatchEmbedder:
+    """Embeds the batches of all feeds in a process, one at a time."""
+
+    def __init__(self, store: Store, vectors: MessageVectors, embedder: Embedder, thread: ModelThread) -> None:
+        self._store = store
+        self._vectors = vectors
+        self._embedder = embedder
+        self._run_step = partial(thread.run_when_idle, advance)
+        self._turn = asyncio.Lock()
+
+    async def embed(self, partition: int, batch: Sequence[_Message]) -> None:
+        """Store the vectors of those messages that can be recalled, and have none. Raises Unavailable."""
+        async with self._turn:
+            points = await self._make_points(partition, batch)
+        if points:
+            await self._vectors.add(partition, points)
+
+        projected = await self._store.read_checkpoint(partition)
+        if projected is None or projected.offset < batch[-1].checkpoint.offset:
+            message = "the views are being rebuilt"  # So a missing row did not mean an erased message.
+            raise Unavailable(message)
+
+    async def _make_points(self, partition: int, batch: Sequence[_Message]) -> list[Point]:
+        rows: list[Row] = []
+        scopes = {}
+        for tenant in {message.tenant for message in batch}:
+            identifiers = [message.id for message in batch if message.tenant == tenant]
+            for row in await self._read_unembedded(partition, tenant, identifiers):
+                rows.append(row)
+                scopes[row["id"]] = Scope(tenant, row["agent"], row["invoker"])
+
+        parts = await process_rows(rows, lambda: {row["id"]: cut_for_model(row) for row in rows})
+        texts = {identifier: text for identifier, text in parts.items() if text}
+        encodings = await encode_messages(self._embedder, texts, self._run_step)
+        return [make_message_point(id_, scopes[id_], encodings[text]) for id_, text in texts.items()]
+
+    async def _read_unembedded(self, partition: int, tenant: str, identifiers: Sequence[str]) -> list[Row]:
+        stored_ids = await self._vectors.find_stored(partition, tenant, identifiers)
+        row_keys = [keys.message(tenant, identifier) for identifier in identifiers if identifier not in stored_ids]
+        if not row_keys:
+            return []
+
+        erased_below = await erased_owners(self._store, [partition], tenant)
+        rows = await self._store.rows(partition, row_keys)
+        return [row for row in rows if row is not None and is_visible(row, erased_below)]
+
+
+class _Backlog:
+    """The messages of a partition after a checkpoint. All are counted, and the first are queued."""
+
+    def __init__(self, start: Checkpoint) -> None:
+        self.queue = deque[_Message]()
+        self.queued_to = start
+        self.counted_to = start.offset
+        self.has_grown = asyncio.Event()
+        self._unqueued = 0
+
+    @property
+    def size(self) -> int:
+        return len(self.queue) + self._unqueued
+
+    @property
+    def has_overflowed(self) -> bool:
+        return self.queued_to.offset < self.counted_to
+
+    def extend(self, records: Sequence[FactRecord]) -> None:
+        """Add the records that follow `counted_to`."""
+        if self.has_overflowed or len(self.queue) >= _QUEUED_MESSAGES:
+            self._unqueued += sum(map(_adds_message, records))
+        else:
+            self._enqueue(records)
+        self.counted_to = records[-1].offset + 1
+        self.has_grown.set()
+
+    def refill(self, records: Sequence[FactRecord]) -> None:
+        """Queue the records that follow `queued_to`. Compaction may have removed some since they were counted."""
+        counted = [record for record in records if record.offset < self.counted_to]
+        if counted:
+            self._enqueue(counted)
+        if len(counted) < len(records):
+            self.queued_to = self.queued_to._replace(offset=self.counted_to)
+
+        self._unqueued -= sum(map(_adds_message, counted))
+        if not self.has_overflowed:
+            self._unqueued = 0
+
+    def _enqueue(self, records: Sequence[FactRecord]) -> None:
+        for record in filter(_adds_message, records):
+            self.queued_to = advance_checkpoint(self.queued_to, [record])
+            identifier = message_of(record.headers["ce_subject"])
+            self.queue.append(_Message(record.headers["tenant"], identifier, len(record.value or b""), self.queued_to))
+        self.queued_to = advance_checkpoint(self.queued_to, records)
+
+
+class MessageFeed:
+    """Embeds the messages of one partition."""
+
+    def __init__(
+        self,
+        partition: int,
+        logs: tuple[Log, Log],
+        checkpoints: FeedCheckpoints,
+        embedder: BatchEmbedder,
+        get_indexed: Callable[[], int],
+    ) -> None:
+        """`get_indexed` returns the offset of the partition's `Indexer`.
+
+        One of the `logs` is read at its end, the other in a backlog: moving a reader of Kafka back and forth is slow.
+        """
+        self._partition = partition
+        self._tail_log, self._backlog_log = logs
+        self._checkpoints = checkpoints
+        self._embedder = embedder
+        self._get_indexed = get_indexed
+
+        self._backlog = _Backlog(Checkpoint(0))
+        self._saved_offset = 0
+        self._next_check = 0.0
+
+    def count_backlog(self) -> int:
+        """Return how many messages in the log the feed has not passed yet."""
+        return self._backlog.size
+
+    async def run(self) -> None:
+        """Embed until cancelled, and wait for any server that is unavailable."""
+        while True:
+            await self._retry(self._seek_checkpoint)
+            await race(self._count_messages(), self._embed_until_loss())
+
+    async def _seek_checkpoint(self) -> None:
+        start = await self._checkpoints.load_message_checkpoint(self._partition) or Checkpoint(0)
+        if not await belongs_to_log(self._tail_log, self._partition, start):
+            start = Checkpoint(0)
+        self._backlog = _Backlog(start)
+        self._saved_offset = start.offset
+
+    async def _count_messages(self) -> None:
+        backlog = self._backlog
+        while True:
+            records = await self._retry(lambda: self._tail_log.facts(self._partition, backlog.counted_to, _PAGE_FACTS))
+            if records:
+                backlog.extend(records)
+            await asyncio.sleep(0 if len(records) == _PAGE_FACTS else _POLL_SECONDS)
+
+    async def _embed_until_loss(self) -> None:
+        while await self._retry(self._step):  # noqa: ASYNC110 -- it only lets other tasks run
+            await asyncio.sleep(0)
+
+    async def _step(self) -> bool:
+        """Embed a batch, or wait for one. Return False if the index has lost points."""
+        if time.monotonic() >= self._next_check:
+            stored = await self._checkpoints.load_message_checkpoint(self._partition) or Checkpoint(0)
+            self._next_check = time.monotonic() + _CHECK_SECONDS
+            if stored.offset < self._saved_offset:
+                return False
+
+        backlog = self._backlog
+        backlog.has_grown.clear()
+        if backlog.has_overflowed and len(backlog.queue) < BATCH_MESSAGES:
+            backlog.refill(await self._backlog_log.facts(self._partition, backlog.queued_to.offset, _PAGE_FACTS))
+
+        if backlog.queue:
+            await self._embed_batch()
+        elif backlog.queued_to.offset - self._saved_offset > _CHECKPOINT_FACTS:
+            await self._save(backlog.queued_to)
+        elif not backlog.has_overflowed:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_CHECK_SECONDS):
+                    await backlog.has_grown.wait()
+        return True
+
+    async def _embed_batch(self) -> None:
+        queue = self._backlog.queue
+        indexed = self._get_indexed()
+        ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed]
+        batch = take_within(ready, _BATCH_BYTES, lambda message: message.size)
+        if not batch:
+            await asyncio.sleep(_POLL_SECONDS)
+            return
+
+        await self._embedder.embed(self._partition, batch)
+        await self._save(batch[-1].checkpoint)
+        for _ in batch:
+            queue.popleft()
+
+    async def _save(self, checkpoint: Checkpoint) -> None:
+        await self._checkpoints.save_message_checkpoint(self._partition, checkpoint)
+        self._saved_offset = checkpoint.offset
+
+    async def _retry(self, attempt: Callable[[], Awaitable[_T]]) -> _T:
+        trouble = ""
+        while True:
+            try:
+                return await attempt()
+            except Unavailable as error:
+                if trouble != str(error):
+                    _log.warning("partition %d: embedding messages is delayed: %s; retrying", self._partition, error)
+                trouble = str(error)
+
+            self._next_check = 0.0
+            await asyncio.sleep(_RETRY_SECONDS)
+
+
+async def race(*jobs: Awaitable[None]) -> None:
+    """Run jobs until one of them ends, and cancel the others. Unlike a task group, this raises an error unwrapped."""
+    tasks = [asyncio.ensure_future(job) for job in jobs]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for task in done:
+        task.result()
+
+
+def _adds_message(record: FactRecord) -> bool:
+    return record.value is not None and record.headers.get("ce_type") == MessageAdded.TYPE
