@@ -66,7 +66,7 @@ def list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
     return [units.get(place, [place]) for place in places.tolist()]
 
 
-async def collect_statements(
+async def collect_overview(
     units: Sequence[Unit], limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Mapping[int, MessageRow | None]]]
 ) -> list[RankedMessage]:
     """Return the messages of the first `limit` units that may be shown, without copies and small talk."""

@@ -1,0 +1,89 @@
+"""Read the rows of a search's hits from the view, so that nothing is shown that was erased or withdrawn meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import cast
+
+from mnemolog.domain.erasure.owner import is_visible
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.speech import extract_speech, needs_reply
+from mnemolog.domain.transcript import get_pending_mark
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.projections.left_steps import find_left_steps
+from mnemolog.projections.owner_paging import gather
+from mnemolog.projections.pending import read_pending
+from mnemolog.projections.recall.exchanges import is_continued
+from mnemolog.projections.recall.message_index import MessageIndex
+from mnemolog.projections.recall.message_table import MessageTable
+from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import erased_owners
+from mnemolog.projections.words.long_texts import process_rows
+
+Rows = dict[int, MessageRow | None]
+"""Messages by their position; None for those that may not be shown."""
+
+
+class HitReader:
+    """Reads each row of one search once. Make it while the table is open."""
+
+    def __init__(
+        self, store: Store, partition: int, index: MessageIndex, table: MessageTable, where: Condition | None
+    ) -> None:
+        self._store = store
+        self._partition = partition
+        self._index = index
+        self._withdrawals = index.withdrawals
+        self._table = table
+        self._ranked_count = len(table)
+        self._where = where
+        self._rows: Rows = {}
+        self.places: dict[str, int] = {}
+        """The position of each message that was read, by its id."""
+
+    async def read(self, places: Sequence[int]) -> Rows:
+        """Return the rows of these messages, and None for any others that have turned out to be withdrawn."""
+        unread = [place for place in places if place not in self._rows]
+        new_rows = await self._read_new(unread) if unread else {}
+        self._rows |= new_rows
+        return new_rows | {place: self._rows[place] for place in places}
+
+    async def _read_new(self, places: Sequence[int]) -> Rows:
+        table = self._table
+        self.places.update((table.ids[place], place) for place in places)
+        rows = await self._read_visible([table.ids[place] for place in places])
+        withdrawn = await self._withdrawals.note_rows(filter(None, rows))
+        rows = await self._hide_unspoken(rows)
+
+        shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)
+        prepared = await process_rows(filter(None, rows), lambda: [_prepare_hit(row, self._where) for row in rows])
+        for place, row, hit in zip(places, rows, prepared, strict=True):
+            is_hidden = row and needs_reply(row) and not is_continued(table, place)
+            shown[place] = None if is_hidden else hit
+        return shown
+
+    async def _read_visible(self, ids: Sequence[str]) -> list[Row | None]:
+        """Return the rows of messages; None for those that are erased."""
+        tenant = self._index.scope.tenant
+        erased_below = await erased_owners(self._store, [self._partition], tenant)
+        rows = await self._store.rows(self._partition, [keys.message(tenant, identifier) for identifier in ids])
+        return [row if row is not None and is_visible(row, erased_below) else None for row in rows]
+
+    async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
+        """Return the rows, with None for each message that is still pending, and each step that an edit has left."""
+        index = self._index
+        doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_mark(row)]
+        pending_ids = set[str]().union(*await gather(read_pending([row], index.read_after) for row in doubtful))
+        index.accepted_ids.update({row["id"] for row in doubtful} - pending_ids)
+
+        hidden_ids = pending_ids | await find_left_steps(filter(None, rows), index.read_question)
+        return [None if row and row["id"] in hidden_ids else row for row in rows]
+
+
+def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
+    """Return a message with its speech as content; None if it may not be shown."""
+    if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
+        return None
+    return cast("MessageRow", {**row, "content": extract_speech(row)})

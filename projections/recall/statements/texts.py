@@ -1,0 +1,113 @@
+"""Read a statement's text: which part is about its writer, whether it gives a secret, and whether it is a log entry."""
+
+from __future__ import annotations
+
+import math
+import re
+from functools import cache
+
+import numpy as np
+
+from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.masking.password_names import IS_WORDS, NAMES
+from mnemolog.projections.recall.languages import LANGUAGES
+from mnemolog.projections.recall.message_table import Mask, MessageTable
+from mnemolog.projections.recall.passages import split_sentences_keeping_dates
+from mnemolog.projections.recall.weights import WEIGHTS
+from mnemolog.projections.recall.wording import Phrases, has_question, is_small_talk, split_words
+from mnemolog.projections.words.stop_words import is_stop_word
+from mnemolog.projections.words.terms import Codes, terms
+
+UNCUT_CHARACTERS = 200
+_READ_CHARACTERS = 2_000
+_CUT = "… "
+_FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
+_NAMED_SECRET = re.compile(
+    rf"pass(?:word|code|phrase|wd)|geheim(?:zahl|nummer|wort)|{NAMES}"
+    r"|(?:\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|code|código|schlüssel)"
+    rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])",
+    re.IGNORECASE,
+)
+"""Any word for a password, or a vaguer word that is given a value."""
+_DATE_OR_AMOUNT = re.compile(
+    r"\b(?:(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d|\d{1,3}[ .]?000)\b(?![ .-]?\d)"
+)
+_LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
+_CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
+"""What may be a short code, but may as well be a price or the name of a product."""
+_LOG_ENTRIES, _VARIED_LOG_ENTRIES = 5, 12
+_LOG_WORDS, _LOG_WORD_SHARE, _LOG_LENGTH_SLACK = 2, 0.65, 0.25
+
+
+def cut_statement(text: str) -> str:
+    """Return a short text whole, and of a long one its sentences in the first person; nothing if it tells nothing."""
+    if len(text) <= UNCUT_CHARACTERS:
+        return "" if is_small_talk(text) else text
+
+    sentences = split_sentences_keeping_dates(text[:_READ_CHARACTERS])
+    if len(text) > _READ_CHARACTERS:
+        sentences[-1:] = [_CUT]  # Half a sentence may say the opposite.
+    own = [sentence for sentence in sentences if _load_first_person().occur_in(split_words(sentence))]
+
+    kept = set()
+    room = UNCUT_CHARACTERS
+    for sentence in sorted(own, key=lambda sentence: (has_question(sentence), len(sentence))):
+        if len(sentence) <= room:
+            kept.add(sentence)
+            room -= len(sentence)
+    if not kept:
+        return ""
+
+    parts = [sentence if sentence in kept else _CUT for sentence in sentences]
+    return re.sub(f"(?:{_CUT})+", _CUT, "".join(parts)).strip()
+
+
+def may_give_secret(text: str, secrecy: float) -> bool:
+    """Tell whether a text may give a password, a code, or the number of a card, an account or an identity.
+
+    `secrecy` is the value of the model's probe. Doubt counts as yes, because a question for the text still finds it.
+    """
+    text = text[:_READ_CHARACTERS]
+    if _NAMED_SECRET.search(text) or _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or mask_secrets(text) != text:
+        return True
+    if _CODE.search(text):
+        return secrecy >= WEIGHTS.secret_with_code
+    return secrecy >= (WEIGHTS.short_secret if len(text) <= WEIGHTS.short_reply_bytes else WEIGHTS.secret)
+
+
+def mark_first_person(table: MessageTable) -> Mask:
+    """Return which messages have a word such as "I" or "our"."""
+    marked = np.zeros(len(table), bool)
+    marked[np.concatenate(table.texts.list_texts(_code_first_person()))] = True
+    return marked
+
+
+def mark_log(table: MessageTable, text: str) -> Mask:
+    """Return the entries of the log that a text belongs to, if any: many texts of one form, in which a value varies."""
+    all_words = split_words(text[:_READ_CHARACTERS])
+    words = {word for word in all_words if word.isalpha() and not is_stop_word(word)}
+    has_number = not all(map(str.isalpha, all_words))
+    shared = np.zeros(len(table.length), np.intp)
+    for places in table.texts.list_texts(terms(list(words), asked=True, whole=True)):
+        shared[places] += 1
+
+    length = len(text.encode())
+    alike: Mask = ~table.by_assistant & (np.abs(table.length - length) <= _LOG_LENGTH_SLACK * length)
+    alike &= shared >= max(math.ceil(_LOG_WORD_SHARE * len(words)), _LOG_WORDS)
+    same: Mask = alike & (shared >= len(words))
+    alike_count, same_count = (np.count_nonzero(mask & ~table.is_repeat) for mask in (alike, same))
+
+    # If neither a number nor a word varies, the person has only repeated a fact.
+    if alike_count >= _VARIED_LOG_ENTRIES and (has_number or 2 * same_count < alike_count):
+        return alike
+    return same if has_number and same_count >= _LOG_ENTRIES else np.zeros_like(same)
+
+
+@cache
+def _load_first_person() -> Phrases:
+    return Phrases(_FIRST_PERSON)
+
+
+@cache
+def _code_first_person() -> Codes:
+    return terms(_FIRST_PERSON.split(), asked=True, whole=True)

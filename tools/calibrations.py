@@ -1,0 +1,27 @@
+"""Store the built-in models' calibrations: `python -m tools.calibrations`.
+
+Run it after changing the examples, their fitting, or a built-in model. It downloads the multilingual model.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from mnemolog.projections.recall.calibration.calibrator import locate_shipped, write_calibration
+from mnemolog.projections.recall.calibration.fitting import fit_calibration
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
+from tools.small_talk_centres import MODELS
+
+
+def main() -> None:
+    """Write a file for each model."""
+    with tempfile.TemporaryDirectory() as folder:
+        for name in MODELS:
+            embedder = load_embedder(Settings(data=Path(folder), model=name))
+            write_calibration(locate_shipped(name), fit_calibration(embedder))
+
+
+if __name__ == "__main__":
+    main()
