@@ -125,13 +125,14 @@ async def find_by_id(memory: AsyncMemory, user: str, agent: str, identifier: str
 async def iter_entries(
     memory: AsyncMemory, user: str, agent: str, where: Mapping[str, Any] | None = None
 ) -> AsyncIterator[Entry]:
-    """Yield memories, oldest first. Pages grow, as most callers want only a few."""
+    """Yield memories, oldest first, without spent requests to forget. Pages grow, as most callers want only a few."""
     after = None
     limit = 16
     while True:
         page = await memory.list(user=user, agent=agent, where=where, limit=limit, after=after)
         for entry in page:
-            yield entry
+            if entry.id not in page.retracted:
+                yield entry
         if page.next is None:
             return
         after = page.next

@@ -16,6 +16,7 @@ const REASONS = {
   title: "in the title",
   name: "in a name or key",
   metadata: "in the metadata",
+  related: "may say the same",
   "earlier-version": "in an earlier version",
 };
 const SHOWN_ITEMS = 200;

@@ -1,0 +1,165 @@
+"""The lines of a list of erasures about verdicts, so that a request to forget outlasts a restore.
+
+A backup may have the statement, but not the later request. The list has no texts, so it cannot bring the request back.
+A restore instead does what erasing it would have done: it records the verdicts, and retires the memories.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from mnemolog.audit.transfer.list_file import VerdictLine
+from mnemolog.domain.aggregates import verdicts
+from mnemolog.domain.aggregates.importing import ImportRecords, ImportStep, Read
+from mnemolog.domain.aggregates.memory import SUPERSEDED, MemoryAdded, MemoryTarget, Owner, apply_change, apply_origin
+from mnemolog.domain.aggregates.message import (
+    MessageAdded,
+    MessageRead,
+    MessageReinstated,
+    MessageWithdrawn,
+    entry,
+    message_of,
+)
+from mnemolog.domain.aggregates.retirement import RetireMemory
+from mnemolog.domain.aggregates.state import MemoryState
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.revisions import is_overruled
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.streams import tenant_of
+
+_SIGNS = {
+    MemoryAdded.TYPE: re.compile(b'"retraction"'),
+    MessageRead.TYPE: re.compile("|".join(verdicts.NAMES).encode()),
+}
+
+
+def may_bear_verdict(record: FactRecord) -> bool:
+    """Tell, without decoding a fact, whether it may add a retraction or record a verdict."""
+    sign = _SIGNS.get(record.headers["ce_type"])
+    return bool(sign and sign.search(record.value or b""))
+
+
+def list_verdicts(histories: Iterable[Sequence[Fact]]) -> Iterator[VerdictLine]:
+    """Yield a partition's lines, given the facts of all that was retired or withdrawn, or `may_bear_verdict`."""
+    by_tenant: dict[str, dict[str, Sequence[Fact]]] = defaultdict(dict)
+    for facts in histories:
+        by_tenant[facts[0].tenant][facts[0].subject] = facts
+
+    for by_subject in by_tenant.values():
+        states = {subject: state for subject, facts in by_subject.items() if (state := _fold_learned(facts))}
+        yield from _list_retractions(by_subject, states)
+        yield from _list_recorded(by_subject, states)
+
+
+def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
+    """Yield a line for each stored retraction. That of an undone one is empty, and so ends that of an earlier list."""
+    lineages: dict[str, dict[str, MemoryState]] = defaultdict(dict)
+    lines = {}
+    for identifier, state in states.items():
+        for lineage in state.lineages:
+            lineages[lineage][identifier] = state
+        if state.kind == "retraction":
+            lines[identifier] = VerdictLine(stream=histories[identifier][0].stream, subject=identifier)
+
+    for identifier, state in states.items():
+        verdict = verdicts.judge(identifier, verdicts.read_family(identifier, state, lineages.__getitem__))
+        if verdict is None or not verdict.retraction:
+            continue
+        line = lines[verdict.retraction]
+        line.memories[identifier] = histories[identifier][-1].time
+        for cited in state.cites:
+            line.messages.setdefault(cited, {})[verdict.name] = verdict.by
+    yield from lines.values()
+
+
+def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
+    """Yield a line for each message on which an erased memory has left a verdict."""
+    superseded: dict[str, dict[str, int]] = defaultdict(dict)
+    for identifier, state in states.items():
+        latest = states[verdicts.follow_successors(identifier, states)[-1]]
+        if state.retired in SUPERSEDED and latest.retired == "removed":  # A backup may lack the successor.
+            for cited in state.cites:
+                superseded[cited][identifier] = histories[identifier][-1].time
+
+    for subject, facts in histories.items():
+        if recorded := _fold_verdicts(facts):
+            message = message_of(subject)
+            standing = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
+            memories = superseded[message] if standing else {}
+            yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: standing}, memories=memories)
+
+
+class VerdictPlanner:
+    """Plans the commands that bring a log in line with a list's verdicts. Pass each fact to `take` once."""
+
+    def __init__(self, lines: Iterable[VerdictLine]) -> None:
+        self._lines = list(lines)
+        self._facts: dict[tuple[str, str], list[Fact]] = {
+            (tenant_of(line.stream), subject): []
+            for line in self._lines
+            for subject in (line.subject, *line.memories, *map(entry, line.messages))
+        }
+
+    def take(self, record: FactRecord) -> None:
+        """Keep a fact if a line names its subject."""
+        facts = self._facts.get((record.headers["tenant"], record.headers["ce_subject"]))
+        if facts is not None:
+            facts.append(decode_fact(record, linked=False))
+
+    def plan(self) -> Iterator[tuple[Fact, Command]]:
+        """Yield each command, with the first fact of the memory or message that it changes."""
+        for line in self._lines:
+            tenant = tenant_of(line.stream)
+            is_retraction = line.subject == message_of(line.subject)
+            if is_retraction and self._facts[tenant, line.subject]:
+                continue  # This log knows the request, and what became of it.
+
+            for identifier, listed in line.messages.items():
+                facts = self._facts[tenant, entry(identifier)]
+                if facts and (command := _plan_recording(facts, listed)):
+                    yield facts[0], command
+
+            for identifier, retired_at in line.memories.items():
+                facts = self._facts[tenant, identifier]
+                state = _fold_learned(facts) if facts else None
+                if state and not state.retired and not is_overruled(facts, retired_at):
+                    yield facts[0], RetireMemory(target=MemoryTarget(memory=identifier))
+
+
+def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) -> Command | None:
+    """Return the command that repeats a message's last reading with the verdicts that it lacks, if it lacks any."""
+    added = facts[0].payload
+    missing: dict[str, Any] = {name: by for name, by in listed.items() if name not in _fold_verdicts(facts)}
+    if not missing or not isinstance(added, MessageAdded):
+        return None
+
+    last = next((fact.payload for fact in reversed(facts) if isinstance(fact.payload, MessageRead)), MessageRead())
+    reading = last.model_dump(exclude={"tokens"}, exclude_defaults=True) | missing
+    step = ImportStep(id=message_of(facts[0].subject), fact=Read(change="read", **reading))
+    return ImportRecords(target=Owner(agent=added.agent, invoker=added.invoker), parts=(step,))
+
+
+def _fold_learned(facts: Sequence[Fact]) -> MemoryState | None:
+    """Return the state after these facts; None unless they are those of a learned memory."""
+    added = facts[0].payload
+    if not isinstance(added, MemoryAdded) or added.learned is None:
+        return None
+    state = apply_origin(MemoryState(pinned=added.pinned), added.learned)
+    for fact in facts[1:]:
+        state = apply_change(state, fact.payload)
+    return state
+
+
+def _fold_verdicts(facts: Sequence[Fact]) -> dict[verdicts.Name, str]:
+    readings = [fact.payload for fact in facts if isinstance(fact.payload, MessageRead)]
+    return {name: by for reading in readings for name in verdicts.NAMES if (by := getattr(reading, name))}
+
+
+def _is_withdrawn(facts: Sequence[Fact]) -> bool:
+    moves = [fact.payload for fact in facts if isinstance(fact.payload, MessageWithdrawn | MessageReinstated)]
+    return bool(moves) and isinstance(moves[-1], MessageWithdrawn)
