@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 
 _MARKUP = re.compile(r"</?[A-Za-z][^<>]{0,500}+>|(?<=\])\([^()\s]{0,500}+\)|^[ \t]*+\d{1,3}[.)] ", re.MULTILINE)
@@ -16,13 +17,21 @@ _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
 class NewWording:
     """The texts that an import has added."""
 
-    def __init__(self, texts: Iterable[str]) -> None:
-        self._tokens = "\n".join(_join_tokens(_MARKUP.sub(" ", text)) for text in texts)
+    def __init__(self, texts: Iterable[tuple[str, str]]) -> None:
+        """Take each text after the origin of its page."""
+        self._texts: dict[str, list[str]] = defaultdict(list)
+        for origin, text in texts:
+            self._texts[origin].append(text)
+        self._tokens: dict[str, str] = {}
 
-    def find_lost(self, old_text: str) -> str:
-        """Return the sentences and labels of an old text that none of the new texts has, one on each line."""
+    def find_lost(self, origin: str, old_text: str) -> str:
+        """Return the sentences and labels of an old text that the new texts of its page lack, one on each line."""
+        if origin not in self._tokens:
+            self._tokens[origin] = "\n".join(_join_tokens(_MARKUP.sub(" ", text)) for text in self._texts[origin])
+        new_tokens = self._tokens[origin]
+
         parts = (part.strip() for part in _BORDER.split(_MARKUP.sub(" ", old_text)))
-        return "\n".join(part for part in parts if _TOKEN.search(part) and _join_tokens(part) not in self._tokens)
+        return "\n".join(part for part in parts if _TOKEN.search(part) and _join_tokens(part) not in new_tokens)
 
 
 def _join_tokens(text: str) -> str:

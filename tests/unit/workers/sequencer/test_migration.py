@@ -1,4 +1,4 @@
-"""A snapshot of 0.5.0 is migrated in place, to the state that a replay of its facts gives."""
+"""A snapshot of 0.5.0 is migrated in place. For one of 0.6.0, see `tests/unit/folder/test_released_decisions.py`."""
 
 import asyncio
 import itertools

@@ -1,0 +1,218 @@
+"""What a user has decided about a learned memory holds, whatever becomes of that memory and of its neighbours."""
+
+import asyncio
+import uuid
+
+import pytest
+from mcp import Client
+
+from mnemolog import Memory
+from mnemolog.gateway.mcp import tools
+from mnemolog.integrations._recall import find_memories
+from mnemolog.integrations._shared import iter_entries, open_memory
+from tests.support import models
+from tests.support.careful_model import CarefulModel, list_texts, say
+
+pytestmark = pytest.mark.unit
+HOME, NEW_HOME = "The user lives at 12 Alder Row in Upper Mikabu near the harbour.", "The user lives at 5 Birch Lane."
+FORGET, PARCELS = "The user asks to forget their address, Alder Row.", "The user's parcels go to 12 Alder Row."
+FRENCH, ANY_LANGUAGE = "The user wants answers in French.", "The user takes back the wish for a language."
+CHESS = "The user plays chess."
+ADDRESS, REQUEST = "I live at 12 Alder Row in Upper Mikabu near the harbour.", "Please forget my address, Alder Row."
+NOTES = {
+    "I live at 12": HOME,
+    "I live at 5": NEW_HOME,
+    "parcels": PARCELS,
+    "chess": CHESS,
+    "forget": (FORGET, "retraction"),
+    "in French": (FRENCH, "wish"),
+    "Any language": (ANY_LANGUAGE, "retraction"),
+}
+PUBLIC = {"private": {"$ne": True}}
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with models.serving() as served:
+        served.says = CarefulModel(NOTES, [(HOME, FORGET), (HOME, NEW_HOME), (FRENCH, ANY_LANGUAGE)])
+        settings = {"learn_metadata": "private, project"}
+        with Memory(
+            ":memory:", model="hashing", extract_url=served.url, extract_model="m", settings=settings
+        ) as opened:
+            yield opened
+
+
+@pytest.fixture
+def name():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture
+def person(memory, name):
+    return memory.for_user(name)
+
+
+def recall(person, **options):
+    return person.context("Where do I live? At Alder Row?", **options).text
+
+
+def take_turn(person, chat, question, answer="Noted.", **options):
+    turn = person.conversation(chat).begin_turn(question, **options)
+    return turn.question, turn.finish(answer)
+
+
+def tell(person, chat, text, **metadata):
+    person.conversation(chat).add("user", text, metadata=metadata)
+    return person.conversation(chat).learn().added
+
+
+@pytest.mark.parametrize("erased", ["fact", "request", "request's chat"])
+def test_a_forgotten_statement_stays_out_when_a_memory_is_erased_also_in_a_copy(memory, person, name, erased):
+    (fact,) = say(person, "home", ADDRESS, "Alder Row is nice.").added
+    (request,) = say(person, "request", REQUEST).added
+    if erased == "request's chat":
+        person.conversation("request").delete()
+    else:
+        person.delete(fact.id if erased == "fact" else request.id)
+    memory.import_person(person.export(), user=f"copy of {name}")
+    assert "Alder" not in recall(person) + recall(memory.for_user(f"copy of {name}"))
+
+
+def test_a_recorded_verdict_is_void_while_its_request_is_undone(person):
+    (fact,) = say(person, "home", ADDRESS).added
+    say(person, "request", REQUEST)
+    person.delete(fact.id)
+
+    undo = person.undo(conversation="request").apply()
+    assert ADDRESS in recall(person)
+    person.undo(of=undo.id).apply()
+    assert ADDRESS not in recall(person)
+
+
+def test_an_answer_that_repeats_a_part_of_a_forgotten_fact_stays_out(person):
+    say(person, "home", ADDRESS)
+    take_turn(person, "later", "Where do I live?", "At Alder Row.")
+    say(person, "request", REQUEST)
+    assert "Alder" not in recall(person)
+
+
+def test_a_statement_stays_outdated_when_its_correction_is_deleted(person):
+    say(person, "home", ADDRESS)
+    person.delete(say(person, "moved", "I live at 5 Birch Lane.").added[0].id)
+    assert f"(outdated): {ADDRESS}" in recall(person)
+
+
+@pytest.mark.parametrize(("decision", "expected"), [(None, [FRENCH]), ("delete", []), ("retire", []), ("unpin", [])])
+def test_learning_again_overrules_no_decision(person, decision, expected):
+    chat = person.conversation("both")
+    neighbour = chat.add("user", "I play chess.")
+    wish = next(entry for entry in say(person, "both", "Always answer in French.").added if entry.pinned)
+    if decision == "unpin":
+        person.update(wish.id, pinned=False)
+    elif decision:
+        getattr(person, decision)(wish.id)
+
+    chat.delete_message(neighbour.id)
+    chat.learn()
+    assert list_texts(person) == expected
+
+
+def test_a_regeneration_changes_no_memory(person):
+    _, answer = take_turn(person, "home", ADDRESS)
+    (fact,) = person.conversation("home").learn().added
+    corrected = person.update(fact.id, text=NEW_HOME, pinned=True, metadata={"private": True})
+    person.conversation("home").regenerate(answer.id).finish("Thanks.")
+    person.conversation("home").learn()
+    assert person.list() == [corrected]
+
+
+@pytest.mark.parametrize("later_messages", [0, 210], ids=["one command", "several"])
+def test_an_edit_retires_only_what_its_abandoned_messages_have_taught(person, later_messages):
+    chat = person.conversation("home")
+    take_turn(person, "home", ADDRESS)
+    typo, _ = take_turn(person, "home", "I play chess.")
+    for entry in chat.learn().added:
+        person.update(entry.id, metadata={"checked": True})
+    for _ in range(later_messages // 70):
+        chat.add_many([{"role": "user", "text": "Go on."}] * 70)
+
+    take_turn(person, "home", "I play checkers.", edits=typo.id)
+    assert list_texts(person) == [HOME]
+    chat.learn()
+    assert list_texts(person) == [HOME]
+
+
+def test_metadata_shields_from_a_change_of_mind_but_not_from_an_undo(person):
+    for entry in say(person, "first", ADDRESS, "Noted.", "Always answer in French.").added:
+        person.update(entry.id, metadata={"checked": True})
+    assert say(person, "second", "I live at 5 Birch Lane.", "Noted.", "Any language is fine.").replaced == []
+
+    assert person.undo(conversation="first").apply().conflicts == []
+    assert list_texts(person, retired=True) == [HOME, FRENCH]
+
+
+def test_metadata_does_not_shield_from_a_request_to_forget(person):
+    person.update(say(person, "home", ADDRESS).added[0].id, metadata={"checked": True})
+    person.update(say(person, "request", REQUEST).added[0].id, metadata={"seen": True})
+    assert "Alder" not in recall(person)
+
+    undo = person.undo(conversation="request").apply()
+    assert [(entry.text, entry.metadata) for entry in person.list()] == [(HOME, {"checked": True})]
+    person.undo(of=undo.id).apply()
+    assert "Alder" not in recall(person)
+
+
+def test_the_end_of_a_wish_hides_neither_turn(person):
+    say(person, "first", "Always answer in French. My lamp is broken.", "The lamp's return code is RT-5521.")
+    say(person, "second", "Any language is fine. Book the lamp's repair.")
+    text = person.context("The return code and the repair of my lamp?").text
+    assert [part for part in ("RT-5521", "Book the") if part not in text] == []
+
+
+def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
+    (entry,) = tell(person, "home", ADDRESS, channel="clinic")
+    assert entry.metadata == {}
+    assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}})
+    assert HOME in recall(person, where={"channel": {"$ne": "shop"}})
+
+
+def test_copied_keys_hold_in_searches_and_lists_and_are_no_edit(person):
+    (entry,) = tell(person, "home", ADDRESS, private=True, channel="clinic")
+    assert entry.metadata == {"private": True}
+    assert person.list(where=PUBLIC) == person.search("Alder Row", where=PUBLIC) == []
+    tell(person, "moved", "I live at 5 Birch Lane.")
+    assert list_texts(person) == [NEW_HOME]
+
+
+def test_a_repeat_in_another_project_takes_no_memory_from_the_first(person):
+    for chat, project in enumerate("aba"):
+        tell(person, str(chat), ADDRESS, project=project)
+    assert sorted(entry.metadata["project"] for entry in person.list()) == ["a", "b"]
+    say(person, "request", REQUEST)
+    assert list_texts(person) == [FORGET]
+
+
+def test_a_plan_offers_a_memory_that_learning_has_not_linked(person):
+    for chat, text in enumerate([ADDRESS, "Send parcels to 12 Alder Row.", "I play chess."]):
+        say(person, str(chat), text)
+    plan = person.plan_erasure(about=say(person, "request", REQUEST).added[0].id)
+    assert PARCELS not in [item.text for item in plan.items]
+    assert {item.text: item.reason for item in plan.possible if item.kind == "memory"} == {PARCELS: "related"}
+    assert "Send parcels to 12 Alder Row." in [item.text for item in plan.possible]
+
+
+def test_no_reader_of_a_model_shows_a_spent_request(memory, person, name):
+    for chat, text in enumerate([ADDRESS, "I play chess.", REQUEST]):
+        say(person, str(chat), text)
+    assert FORGET in [hit.text for hit in person.search("address")]
+
+    async def read():
+        opened, _ = open_memory(memory, None)
+        query = {"query": "chess at Alder Row"}
+        calls = {"search_memories": query, "search_messages": query, "list_memories": {}}
+        async with Client(tools.server(lambda _: tools.Connection(opened, name, "assistant"))) as client:
+            results = [await client.call_tool(*call) for call in calls.items()]
+        entries = [entry async for entry in iter_entries(opened, name, "assistant")]
+        return [*results, entries, await find_memories(opened, query["query"], name, "assistant", 5)]
+
+    assert [("chess" in str(found), "Alder" in str(found)) for found in asyncio.run(read())] == [(True, False)] * 5
