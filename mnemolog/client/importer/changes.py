@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 _MARKUP = re.compile(r"</?[A-Za-z][^<>]{0,500}+>|(?<=\])\([^()\s]{0,500}+\)|^[ \t]*+\d{1,3}[.)] ", re.MULTILINE)
 """A tag such as `<TabItem value="de">`, a link's target, or the number of a list's item."""
-_BORDER = re.compile(r"(?<=[.!?])\s|(?<=。)|[:;]\s| [>\u203a] |[\n|]|<!--|-->|%%|:::\w*+|[{}\[\]]")
+_BORDER = re.compile(r"(?<=[.!?])\s|(?<=。)|[:;]\s| [/>] |[\n|]|<!--|-->|%%|:::\w*+|[{}\[\]]")
 """The end of a sentence, line, label or cell, or an edge of a comment, an admonition or a link."""
 _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
 """The full stop counts, so that "It is free." is no part of "It is free for members."."""
