@@ -108,7 +108,7 @@ class MemoryWriter:
             is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
             if is_current or (self._target.writes and not all(self._find_memory(item, item.key) for item in items)):
                 continue
-            if self._target.retire(old) and old.pinned:
+            if self._target.retire(old, lost_text="") and old.pinned:
                 for item in items:
                     self._report.add_moved_pin(old.text, item.text)
 
