@@ -1,14 +1,32 @@
-"""Broker connections that detect errors which aiokafka overlooks. `kafka_patches` makes every client use them."""
+"""Broker connections that detect errors which aiokafka overlooks, and send no records after they were closed.
+
+`kafka_patches` makes every client use them.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
 from collections.abc import Awaitable
+from contextlib import suppress
 from typing import Any
+from weakref import WeakSet
 
-from aiokafka.conn import AIOKafkaConnection
+from aiokafka.client import AIOKafkaClient
+from aiokafka.conn import AIOKafkaConnection, CloseReason
 from aiokafka.errors import KafkaConnectionError, for_code
 from aiokafka.protocol.commit import OffsetFetchRequest
+from aiokafka.protocol.produce import ProduceRequest
+
+_silenced: WeakSet[AIOKafkaClient] = WeakSet()
+
+
+def silence_client(client: AIOKafkaClient) -> None:
+    """Close a client's connections for good. Its tasks would otherwise connect again, and send what they hold."""
+    _silenced.add(client)
+    for connection in list(client._conns.values()):  # noqa: SLF001 -- its `close` waits for a task first
+        connection.close(CloseReason.SHUTDOWN)
 
 
 async def open_connection(host: str, port: int, **options: Any) -> AIOKafkaConnection:
@@ -35,11 +53,40 @@ class _BootstrapConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafk
 
 
 class _KeptConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
-    """A connection of a client that has started."""
+    """A connection of a client that has started.
+
+    After an ordinary close, the kernel goes on sending a socket's bytes for minutes. So a connection with unanswered
+    records is reset instead, also if the process is killed.
+    """
+
+    _has_produced = False
 
     def send(self, request: object, **options: Any) -> Any:
+        if getattr(self._on_close_cb, "__self__", None) in _silenced:
+            message = "the client is closed"
+            raise KafkaConnectionError(message)
+
+        if isinstance(request, ProduceRequest) and self._writer and not self._has_produced:
+            self._has_produced = True
+            self._set_reset_on_close(enabled=True)
+
         pending = super().send(request, **options)
         return _require_offsets(pending) if isinstance(request, OffsetFetchRequest) else pending
+
+    def close(self, reason: object = None, exc: BaseException | None = None) -> Any:
+        if self._has_produced and self._writer:
+            if self._requests:
+                self._writer.transport.abort()
+            else:
+                self._set_reset_on_close(enabled=False)
+        return super().close(reason, exc)
+
+    def _set_reset_on_close(self, *, enabled: bool) -> None:
+        if self._writer.is_closing():
+            return
+        if sock := self._writer.get_extra_info("socket"):
+            with suppress(OSError):  # The connection is lost already.
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
 
 
 async def _require_offsets(pending: Awaitable[Any]) -> Any:
