@@ -1,0 +1,39 @@
+"""Find the keys that this process cannot reach. In a cluster, it may have lost the path to only one node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.redis_store.client import RedisNode, RedisTransport, SlotMovedError
+
+
+async def find_unreachable(wire: RedisTransport, keys: Iterable[str]) -> dict[str, str]:
+    """Return the error of each key that cannot be read. This takes one round trip to each node, while no slot moves."""
+    errors: dict[str, str] = {}
+
+    async def probe_key(key: str) -> None:
+        try:
+            await wire.ask(("EXISTS", key))
+        except Unavailable as error:
+            errors[key] = str(error)
+
+    async def probe_node(node: RedisNode, node_keys: Sequence[str]) -> None:
+        try:
+            async with wire.link(node) as link:
+                await link.ask(*(("EXISTS", key) for key in node_keys))
+        except SlotMovedError:
+            for key in node_keys:
+                await probe_key(key)
+        except Unavailable as error:
+            errors.update(dict.fromkeys(node_keys, str(error)))
+
+    keys_by_node = defaultdict(list)
+    for key in keys:
+        (node,) = wire.nodes([key])
+        keys_by_node[node].append(key)
+
+    await asyncio.gather(*map(probe_node, keys_by_node, keys_by_node.values()))
+    return errors
