@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonIn
-from mnemolog.domain.values.ids import slot_in
+from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, PersonIn, PersonNote, Things
+from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
@@ -130,3 +130,44 @@ def test_guarantee_7_an_older_export_forgets_again_on_kafka(
     use(monkeypatch, kafka.topics(1))
     assert main(["erasures", "list", "list"]) == 1
     assert "another log" in capsys.readouterr().err
+
+
+def test_a_repartition_carries_the_holds_over_and_names_the_old_copies(kafka, tmp_path, monkeypatch, capsys):
+    """With sequencers alone, a hold protects new agents' data in every partition. A released one stays released."""
+    monkeypatch.chdir(tmp_path)
+    old = kafka.topics(1)
+    new = Cluster(old.servers, 4, f"{old.prefix}more.")
+    use(monkeypatch, old)
+
+    async def place_holds():
+        async with Sequencers(old, tmp_path / "old") as sequencers:
+            for user in ("held", "released"):
+                hold = HoldPerson(target=PersonIn(user=user, slot=slot_of("acme")), parts=(HoldOf(),))
+                note = (await sequencers.tell(hold)).result.facts[0].subject
+            await sequencers.tell(ClosePerson(target=PersonNote(id=note), parts=(Things(),)))
+
+    async def try_deletions():
+        results = set()
+        async with Sequencers(new, tmp_path / "new") as sequencers:
+            for partition in range(4):
+                await sequencers.drain(partition)
+            for user in ("held", "released"):
+                for agent in {slot_of("acme", str(n), user) % 4: str(n) for n in range(50)}.values():
+                    added = await sequencers.tell(add_memory("text", agent=agent, invoker=user))
+                    deleted = await sequencers.tell(delete_memory(added.result.facts[0].subject))
+                    results.add((user, isinstance(deleted.result, Accepted)))
+        return results
+
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    asyncio.run(place_holds())
+    for _ in range(2):
+        printed = ran(capsys, "topics", "repartition", "--to-partitions", "4", "--to-prefix", new.prefix)
+        assert "legal holds carried over: 1\n" in printed
+        assert f"{old.prefix}memory.facts" in printed
+        assert f"{old.prefix}mnemolog:*" in printed
+
+    assert asyncio.run(try_deletions()) == {("held", False), ("released", True)}
+    use(monkeypatch, new)
+    asyncio.run(projected(new))
+    assert "nothing differs" in ran(capsys, "audit", "verify")

@@ -1,0 +1,47 @@
+"""Carry the legal holds over to the partitions that a repartition has added.
+
+Each sequencer enforces the holds in its own partition. The copies are the first commands of the new topics, so they are
+decided before any deletion, in whichever order the processes are started.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import defaultdict
+
+from mnemolog.audit.log_reader import pages
+from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonHeld, PersonIn, list_hold_slots
+from mnemolog.domain.codec import Encode, Envelope, decode_fact, encode_command
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.ids import command_id, partition_of
+from mnemolog.service.erasure.holds import ACTOR
+
+
+async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_command) -> int:
+    """Append a command for each hold that a partition of a copied log lacks. Return how many people are held.
+
+    The commands are idempotent, so this may be repeated. Raises Unavailable.
+    """
+    held_slots = defaultdict(set)
+    notes = {}
+    for partition in range(partitions):
+        async for page in pages(log, partition):
+            for record in page:
+                if record.headers.get("ce_type") != PersonHeld.TYPE:
+                    continue
+                fact = decode_fact(record)
+                if isinstance(hold := fact.payload, PersonHeld):
+                    held_slots[fact.tenant, hold.user].add(fact.slot)
+                    notes[fact.tenant, hold.user] = fact.stream, hold.reason
+
+    commands = defaultdict(list)
+    for (tenant, user), (stream, reason) in notes.items():
+        for slot in set(list_hold_slots(tenant, partitions)) - held_slots[tenant, user]:
+            command = HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason),))
+            identifier = command_id(tenant, ACTOR, f"{stream} in {slot}")
+            envelope = Envelope(identifier, tenant, ACTOR, slot, secrets.token_bytes(32), command)
+            commands[partition_of(slot, partitions)].append(encode(envelope))
+
+    for partition, records in commands.items():
+        await log.append(partition, records)
+    return len(notes)
