@@ -34,7 +34,8 @@ spec:
       ports: [{protocol: TCP, port: 8081}]
 ---
 # DNS, and the servers. Limit the latter to your addresses in an overlay. Port 4318 is for traces (OTLP over HTTP).
-# Managed services use 9093 to 9098 for Kafka, and 6380 for Redis. Kvrocks listens on 6666.
+# Many managed services use 9093 to 9098 for Kafka, and 6380 for Redis; the example overlay opens the ports of others.
+# Kvrocks listens on 6666.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -37,3 +37,23 @@ secretGenerator:
     files: [metrics-token, ca.pem, kafka-password, redis-password, qdrant-key]
   - name: signing  # who has this key speaks for every client: only gateways see it
     files: [token-key]
+patches:  # for managed services; remove those that yours do not need
+  # The options of your service (docs/kafka/setup.md), here Confluent Cloud's. Without them, the job fails and
+  # rollout.sh stops. MSK Serverless and Redpanda take no --min-insync.
+  - target: {kind: Job, name: topics}
+    patch: |
+      - op: replace
+        path: /spec/template/spec/containers/0/args
+        value: [mnemolog, topics, create, --replication, "3", --min-insync, "2",
+                --accept, compression.type, --accept, min.cleanable.dirty.ratio]
+  # Ports that the base keeps closed. Aiven gives each service a five-digit port of its own.
+  - target: {kind: NetworkPolicy, name: servers}
+    patch: |
+      - op: add
+        path: /spec/egress/-
+        value:
+          ports:
+            - {protocol: TCP, port: 6378}  # Memorystore with TLS
+            - {protocol: TCP, port: 10000}  # Azure Managed Redis
+            - {protocol: TCP, port: 8500, endPort: 8599}  # the nodes of its cluster
+            - {protocol: TCP, port: 443}  # tokens for Kafka's login: AWS STS for MSK's IAM, or an OAuth2 endpoint
