@@ -73,7 +73,7 @@ test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qd
 simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures (ARGS="--seed 17" for one)
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)
 
-kill: $(READY) ## Kill every process of a deployment on Kafka under load, and pause each server, ten times each (ARGS="--runs 2 --only kafka")
+kill: $(READY) ## Kill every process of a deployment on Kafka under load, cut it off from its servers, and pause each server, ten times each (ARGS="--runs 2 --only kafka")
 	@$(PY) -m tests.support.killing $(ARGS)
 
 load: $(READY) ## Let agents live with a server for a minute (ARGS="--runtime kafka --minutes 5 --rate 50 --report load")

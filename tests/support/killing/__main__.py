@@ -1,6 +1,6 @@
-"""`make kill`: every process killed under load, again and again (`python -m tests.support.killing --runs 10`).
+"""`make kill`: every process killed and cut off under load, many times (`python -m tests.support.killing --runs 10`).
 
-Each run kills one process, waits until the others have taken over, and then judges the whole log and all views.
+Each run kills or cuts off one process, waits until the others have taken over, and judges the whole log and all views.
 The load does not wait for the deployment, so choose a `--rate` that the machine can sustain, such as 100 on two cores.
 """
 
@@ -19,6 +19,7 @@ import httpx
 from deploy.stack.kafka import Broker
 from tests.support import qdrants
 from tests.support.brokers import Kafka
+from tests.support.killing.cuts import CUTS, RESUME_SECONDS
 from tests.support.killing.matrix import ACTS, NEEDS_NEW_LOG, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import KvrocksServer, RedisServer
@@ -32,7 +33,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make kill", description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how often each process is killed")
     parser.add_argument("--rate", type=int, default=220, help="commands a second that are published meanwhile")
-    parser.add_argument("--only", choices=ACTS, action="append", help="one kind of kill; may be repeated")
+    parser.add_argument("--only", choices=ACTS, action="append", help="one kind of kill or cut; may be repeated")
     parser.add_argument("--kvrocks", action="store_true", help="with Kvrocks in Redis' place (see TEST_KVROCKS)")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="mnemolog-kill-") as base:
@@ -74,6 +75,7 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
     began = time.monotonic()
     try:
         still, rate, facts = strike(deployment, ACTS[name], options.rate)
+        assert name not in CUTS or still <= RESUME_SECONDS, f"work has resumed only after {still:.1f} s"
     except (AssertionError, httpx.HTTPStatusError) as error:
         _say(f"{name} {run}/{options.runs}: WRONG: {error}")
         return False

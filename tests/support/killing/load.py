@@ -72,6 +72,8 @@ class Load:
         self.lately = [0.0] * cluster.partitions
         self.erased = f"leaver-{uuid.uuid4().hex}"
         """A person who came through the inbox, and was erased before the load began."""
+        self.leavers: list[str] = []
+        """People whom an act has erased."""
         self.failures: list[str] = []
         self.published = 0
         self._stopping = threading.Event()

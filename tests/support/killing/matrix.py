@@ -20,6 +20,7 @@ from mnemolog.projections.redis_store.client import TIMEOUT_SECONDS
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka_expiry import delete_old
+from tests.support.killing.cuts import CUTS
 from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
@@ -227,9 +228,9 @@ ACTS: dict[str, Act] = {
         *(sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling),
         *(redis_crash, pause_kafka, pause_redis, pause_qdrant),
     )
-}
-NEEDS_NEW_LOG = frozenset({"rolling"})
-"""Each run writes some 70,000 facts, which the auditors and the verdict of every later run would read again."""
+} | CUTS
+NEEDS_NEW_LOG = frozenset({"rolling", "cut_audit_kafka", "cut_audit_kafka_late"})
+"""A run writes up to 70,000 facts, which the auditors and the verdict of every later run would read again."""
 
 
 def strike(deployment: Deployment, act: Act, rate: int) -> tuple[float, float, int]:

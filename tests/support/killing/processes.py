@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
@@ -17,6 +18,7 @@ from deploy.stack.kafka import free_port
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
+from tests.support.network import NetworkPath
 from tests.support.qdrants import QdrantServer
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
@@ -35,14 +37,14 @@ class Node:
         """Name the role, its folder, and the variables it runs with."""
         self.role = role
         self._folder = folder
-        self._environment = environment
+        self.environment = environment
         self._port = 0
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         """Start it on the folder that it had before, if it had one."""
         self._port = free_port()
-        environment = self._environment | {"MNEMOLOG_HEALTH_PORT": str(self._port)}
+        environment = self.environment | {"MNEMOLOG_HEALTH_PORT": str(self._port)}
         with self._folder.with_suffix(".log").open("ab") as log:
             command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", self.role, "--data", str(self._folder)]
             self._process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
@@ -114,6 +116,10 @@ class Node:
         headers = {"authorization": f"Bearer {METRICS_TOKEN}"}
         return _HTTP.get(f"{self.url}/metrics", headers=headers, timeout=10).text
 
+    def read_log(self) -> str:
+        """Return all that it has logged."""
+        return self._folder.with_suffix(".log").read_text()
+
     def live(self) -> bool:
         """Tell whether its page answers."""
         with contextlib.suppress(httpx.HTTPError):
@@ -158,6 +164,7 @@ class Deployment:
         self.nodes = [Node(role, folder / f"{role}-{n}", self.environment) for role in roles for n in range(2)]
         self.gateways: list[ServerProcess] = []
         self._others: list[Node] = []
+        self._paths: dict[tuple[object, str], NetworkPath] = {}
 
     def __enter__(self) -> Self:
         """Start everything and wait until it works."""
@@ -177,9 +184,36 @@ class Deployment:
             gateway.stop()
         for node in self.nodes + [other for other in self._others if other.runs]:
             node.stop()
+        for path in self._paths.values():
+            path.close()
 
     def _gateway(self, number: int) -> ServerProcess:
-        return ServerProcess(self._folder / f"gateway-{number}" / "data", "--no-auth", environment=self.environment)
+        environment = self.environment | self._name_paths(number)
+        return ServerProcess(self._folder / f"gateway-{number}" / "data", "--no-auth", environment=environment)
+
+    def reroute(self, node: Node, server: str) -> NetworkPath:
+        """Return a worker's own path to "kafka", "redis" or "qdrant". It is started again if the path is new."""
+        if self._add_path(node, server):
+            if node.runs:
+                node.stop()
+            node.environment = node.environment | self._name_paths(node)
+            node.start()
+        return self._paths[node, server]
+
+    def reroute_gateway(self, server: str) -> NetworkPath:
+        """Do the same for the first gateway."""
+        if self._add_path(0, server):
+            self.renew_gateway(0)
+        return self._paths[0, server]
+
+    def _add_path(self, owner: object, server: str) -> bool:
+        if (owner, server) in self._paths:
+            return False
+        self._paths[owner, server] = NetworkPath(self.environment[f"MNEMOLOG_{server.upper()}"])
+        return True
+
+    def _name_paths(self, owner: object) -> dict[str, str]:
+        return {f"MNEMOLOG_{server.upper()}": path.url for (one, server), path in self._paths.items() if one == owner}
 
     def replace_gateway(self, number: int) -> None:
         """Kill a gateway with -9 and start another in its place."""
@@ -196,14 +230,24 @@ class Deployment:
         self.gateways[number].wait_ready(TIMEOUT)
         return code, seconds
 
-    def another(self, role: str) -> Node:
+    def another(self, role: str, **settings: str) -> Node:
         """Return a process of a role that has no partitions; not started."""
         more = {
             "MNEMOLOG_AUDIT_KEY": str(self._folder / "audit.key"),
             "MNEMOLOG_AUDIT_HEADS": str(self._folder / "heads"),
+            **{f"MNEMOLOG_{name.upper()}": value for name, value in settings.items()},
         }
-        self._others.append(Node(role, self._folder / role, self.environment | more))
+        self._others.append(Node(role, self._folder / f"other-{role}-{len(self._others)}", self.environment | more))
         return self._others[-1]
+
+    @contextlib.contextmanager
+    def run_another(self, role: str, server: str, **settings: str) -> Iterator[tuple[Node, NetworkPath]]:
+        """Run such a process during the body, with its own path to a server."""
+        node = self.another(role, **settings)
+        try:
+            yield node, self.reroute(node, server)
+        finally:
+            node.stop()
 
     def heads(self) -> int:
         """Return how many files of signed heads there are."""
@@ -217,13 +261,14 @@ class Deployment:
         """Wait until each role works on every partition, each in one process, and both processes have their share."""
         roles = {node.role for node in self.nodes}
         until(
-            lambda: all(self._settled(role) for role in roles),
+            lambda: all(self.is_settled(role) for role in roles),
             _LOOK,
             timeout=TIMEOUT,
             explain=lambda: [(node.role, node.partitions()) for node in self.nodes],
         )
 
-    def _settled(self, role: str) -> bool:
+    def is_settled(self, role: str) -> bool:
+        """Tell whether that is so for one role."""
         shares = [node.partitions() for node in self.nodes if node.role == role]
         found = [(number, how) for share in shares for number, how in (share or {}).items()]
         return all(shares) and sorted(found) == [(n, "works") for n in range(self.cluster.partitions)]

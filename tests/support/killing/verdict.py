@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+import httpx
+
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryErased
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.fact import Fact
@@ -42,6 +44,7 @@ async def verdict(deployment: Deployment, load: Load) -> int:
         await store.close()
         await log.close()
     _check_erased(facts, load.erased)
+    _check_leavers(deployment, load.leavers)
     _whole(facts)
     _kept(facts, load)
     _check_inbox_order(facts)
@@ -63,6 +66,13 @@ def _check_erased(facts: list[Fact], person: str) -> None:
     erased = {fact.stream for fact in facts if isinstance(fact.payload, MemoryErased)}
     assert added, "the person who was to be erased never arrived"
     assert len(added) == 1, f"an erased person has returned, in {sorted(added - erased)}"
+
+
+def _check_leavers(deployment: Deployment, people: list[str]) -> None:
+    """The views, which are at the log's end by now, have nothing of the people whom the act has erased."""
+    for person in people:
+        answer = httpx.get(f"{deployment.gateways[1].url}/memories?user={person}", timeout=_TIMEOUT, trust_env=False)
+        assert not answer.raise_for_status().json()["items"], f"an erased person has returned: {answer.text[:300]}"
 
 
 def _whole(facts: list[Fact]) -> None:

@@ -43,6 +43,12 @@ def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_d
     assert facts > 0
 
 
+def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_do_no_harm(
+    deployment: Deployment,
+) -> None:
+    strike(deployment, ACTS["cut_projector_redis_late"], RATE // 3)
+
+
 def test_the_broker_can_tell_the_roles_apart(deployment: Deployment) -> None:
     """By the `client.id` of their groups' members."""
     with closing(KafkaAdminClient(bootstrap_servers=deployment.cluster.servers)) as admin:

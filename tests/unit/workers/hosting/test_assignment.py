@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 
@@ -75,3 +77,32 @@ def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_h
         assert saved == ["begun", "saved", "begun", "saved"]
 
     asyncio.run(story())
+
+
+def test_a_lost_store_is_reported_at_once_but_starts_a_rebalance_only_if_it_lasts(monkeypatch):
+    """So the peers of the first to ask report the same outage, and its end."""
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
+    assignment = Assignment(Cluster("nowhere:1", 1), "memory.facts", "projector", None)
+    outages = [*range(10, 15), *range(30, 100)]
+    rebalances, reported_at = [], []
+
+    async def probe():
+        if assignment._report(Share()).unreachable:
+            reported_at.append(clock.now)
+        clock.now += 1
+        if clock.now == 200:
+            await assignment.stop()
+        return {0: "no answer"} if clock.now in outages else {}
+
+    def rejoin():
+        assignment.take_over(Share(), assignment._report(Share()))
+        rebalances.append((clock.now, assignment.joined, "no answer" in assignment.waiting))
+
+    assignment._membership.rejoin = rejoin
+    assign(assignment, [])
+    asyncio.run(assignment._watch_store(nullcontext(probe)))
+
+    assert reported_at == outages
+    assert rebalances == [(43, False, True), (113, True, False)]

@@ -1,0 +1,197 @@
+"""The cuts: one process loses its path to one server under load, people are erased meanwhile, and the path heals.
+
+A cut is silent: nothing is delivered, and no error comes. With late delivery, all that was sent arrives at its end.
+Each returns the longer of two times: until a peer has taken over, and until the process works again after the cut.
+"""
+
+import asyncio
+import re
+import secrets
+import time
+import uuid
+from contextlib import closing, contextmanager
+from functools import partial
+
+import httpx
+from kafka import KafkaProducer
+
+from deploy.stack.kafka import free_port
+from mnemolog.domain.aggregates.person import ErasePerson, PersonTarget, Things
+from mnemolog.domain.codec import Envelope, encode_command
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.workers.log.kafka import KafkaLog
+from tests.support.killing.load import GATEWAY_TENANT
+from tests.support.killing.pausing import Chat
+from tests.support.killing.processes import TIMEOUT
+from tests.support.publishing import inbox_event
+from tests.support.waiting import until
+
+RESUME_SECONDS = 30.0
+"""The limit for work to resume, which `make kill` checks."""
+_DISCARD_SECONDS = 30.0
+"""The time after its start by which a write that has timed out is discarded."""
+_OUTAGE_SECONDS = 15.0
+"""How long a process without a peer is cut off: longer than the timeout of any of its requests."""
+_LOOK = 0.3
+_EVENTS = 40
+
+
+class Leavers:
+    """A person in each partition, whose writes are on their way when the cut begins. They use the second gateway."""
+
+    def __init__(self, deployment, load):
+        self._cluster = deployment.cluster
+        self._url = deployment.gateways[1].url
+        self._load = load
+        names = [f"leaver-{uuid.uuid4().hex}" for _ in range(100)]
+        partitions = self._cluster.partitions
+        self.names = list({slot_of(GATEWAY_TENANT, "assistant", name) % partitions: name for name in names}.values())
+
+    def write_across(self, cut):
+        """Publish their memories, and call `cut` in the middle of that."""
+        for name in self.names:
+            self.request("POST", "/memories", json={"user": name, "text": "Likes tea."})
+        with closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
+            for number in range(_EVENTS):
+                name = self.names[number % len(self.names)]
+                event = inbox_event(f"{name} {number}", user=name, text=str(number), tenant=GATEWAY_TENANT)
+                producer.send(self._cluster.topic(INBOX), event, name.encode()).get(TIMEOUT)
+                if number == _EVENTS * 3 // 4:
+                    cut()
+
+    def erase(self):
+        """Erase them, and have the verdict check that they stay erased."""
+        for name in self.names:
+            erase = partial(self.request, "DELETE", f"/people/{name}", headers={"idempotency-key": name})
+            until(erase, _LOOK, accept=lambda answer: answer["done"])
+        self._load.leavers += self.names
+
+    def request(self, method, path, **options):
+        send = partial(httpx.request, method, self._url + path, timeout=TIMEOUT, trust_env=False, **options)
+        return until(send, _LOOK, accept=lambda answer: answer.status_code not in {503, 504}).raise_for_status().json()
+
+
+@contextmanager
+def _cut_off(deployment, load, path, *, late=False):
+    """Keep a path cut during the body. At its end, erase the people whose writes the cut has caught."""
+    leavers = Leavers(deployment, load)
+    try:
+        leavers.write_across(partial(path.cut, late=late))
+        yield leavers
+        leavers.erase()
+    finally:
+        path.heal()
+
+
+def _time(condition, otherwise, since=None):
+    """Wait for a condition, and return the seconds that it took."""
+    began = since or time.monotonic()
+    until(condition, _LOOK, explain=lambda: otherwise)
+    return time.monotonic() - began
+
+
+def cut_worker(role, server, deployment, load, *, late):
+    """Cut off a worker with partitions: its peer takes them all, and gives them back afterwards."""
+    victim, peer = (node for node in deployment.nodes if node.role == role)
+    path = deployment.reroute(victim, server)
+    deployment.settle()
+    everything = dict.fromkeys(range(deployment.cluster.partitions), "works")
+
+    with _cut_off(deployment, load, path, late=late):
+        away = _time(lambda: peer.partitions() == everything, f"no {role} takes over", path.cut_at)
+    return max(away, _time(lambda: deployment.is_settled(role), f"the {role} does not get its share back"))
+
+
+def cut_gateway(role, server, deployment, load, *, late):
+    """Cut off a gateway: a write that has failed there does not land after the erasure of its user."""
+    path = deployment.reroute_gateway(server)
+    chat = Chat(deployment)
+
+    def works():
+        return chat.post("/memories", text="Is allergic to peanuts.").is_success and chat.searches_by_meaning()
+
+    until(works, _LOOK)
+    with _cut_off(deployment, load, path, late=late) as leavers:
+        discarded_at = time.monotonic() + _DISCARD_SECONDS
+        status = chat.post("/memories", user=leavers.names[0], text="Has asthma.").status_code
+        assert status in ({201} if server == "qdrant" else {503, 504}), f"a write got {status}"
+        status = chat.ask("context").status_code
+        assert status == (503 if server == "redis" else 200), f"a context got {status}"
+        time.sleep(max(0, discarded_at - time.monotonic()))
+    return _time(works, f"the {role} does not work again")
+
+
+def cut_retention(role, server, deployment, load, *, late):
+    """Cut off the retention worker: afterwards, it carries out an erasure that no gateway knows of."""
+    with deployment.run_another(role, server) as (node, path):
+        until(lambda: node.live() and 'what="timers"' in node.metrics(), _LOOK)
+        name = uuid.uuid4().hex
+        with _cut_off(deployment, load, path, late=late) as leavers:
+            leavers.request("POST", "/memories", json={"user": name, "text": "Rows."})
+            asyncio.run(_request_erasure(deployment.cluster, name))
+            time.sleep(_OUTAGE_SECONDS)
+        return _time(lambda: not leavers.request("GET", f"/memories?user={name}")["items"], "retention erases nothing")
+
+
+async def _request_erasure(cluster, user):
+    slot = slot_of(GATEWAY_TENANT)
+    command = ErasePerson(target=PersonTarget(user=user), parts=(Things(),))
+    envelope = Envelope(str(uuid.uuid4()), GATEWAY_TENANT, "agent", slot, secrets.token_bytes(32), command)
+    log = KafkaLog(cluster)
+    try:
+        await log.append(partition_of(slot, cluster.partitions), [encode_command(envelope)])
+    finally:
+        await log.close()
+
+
+def cut_extraction(role, server, deployment, load, *, late):
+    """Cut off one of two extraction workers. The load gives their model nothing to read, so only their shares count."""
+    model = {"extract_url": f"http://127.0.0.1:{free_port()}/v1", "extract_model": "none"}
+    partitions = deployment.cluster.partitions
+
+    def count_share(node):
+        shares = re.findall(r"extraction works on partitions \[(.*?)\]", node.read_log())
+        return len(shares[-1].split()) if shares else 0
+
+    def is_shared():
+        return count_share(victim) == count_share(peer) == partitions // 2
+
+    with (
+        deployment.run_another(role, server, **model) as (victim, path),
+        deployment.run_another(role, server, **model) as (peer, _),
+    ):
+        until(is_shared, _LOOK)
+        with _cut_off(deployment, load, path, late=late):
+            away = _time(lambda: count_share(peer) == partitions, f"no {role} worker takes over", path.cut_at)
+        return max(away, _time(is_shared, f"the {role} worker does not get its share back"))
+
+
+def cut_audit(role, server, deployment, load, *, late):
+    """Cut off the auditor: afterwards, it signs heads again."""
+    before = deployment.heads()
+    with deployment.run_another(role, server, audit_every="2") as (_, path):
+        until(lambda: deployment.heads() > before, _LOOK)
+        with _cut_off(deployment, load, path, late=late):
+            time.sleep(_OUTAGE_SECONDS)
+        before = deployment.heads()
+        return _time(lambda: deployment.heads() > before, "the auditor signs no heads")
+
+
+_ROLES = {
+    "gateway": (cut_gateway, "kafka", "redis", "qdrant"),
+    "router": (cut_worker, "kafka", "redis"),
+    "sequencer": (cut_worker, "kafka"),
+    "projector": (cut_worker, "kafka", "redis"),
+    "vectors": (cut_worker, "kafka", "redis", "qdrant"),
+    "retention": (cut_retention, "kafka", "redis", "qdrant"),
+    "extraction": (cut_extraction, "kafka", "redis"),
+    "audit": (cut_audit, "kafka"),
+}
+CUTS = {
+    f"cut_{role}_{server}{'_late' if late else ''}": partial(act, role, server, late=late)
+    for role, (act, *servers) in _ROLES.items()
+    for server in servers
+    # What the network delivers of a gateway's writes is stored, as the guarantees say.
+    for late in ((False,) if role == "gateway" else (False, True))
+}

@@ -1,0 +1,36 @@
+"""A closed connection leaves no records in the kernel, which would go on sending them."""
+
+import asyncio
+import socket
+
+import pytest
+import uvloop
+from aiokafka.conn import AIOKafkaConnection
+from aiokafka.protocol.produce import ProduceRequest
+
+from mnemolog.workers.log.kafka_connections import open_connection
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize("size", [50_000, 20_000_000], ids=["in the kernel", "also in the process"])
+def test_records_that_a_broker_has_not_taken_are_discarded_at_the_close(monkeypatch, run, size):
+    async def assume_versions(connection):
+        connection._versions = {0: (3, 3)}
+
+    async def send_and_give_up(port):
+        connection = await open_connection("127.0.0.1", port, on_close=lambda *_: None)
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.05):
+                await connection.send(ProduceRequest(None, -1, 100, [("t", [(0, bytes(size))])]))
+        async with asyncio.timeout(30):
+            await connection.close()
+
+    monkeypatch.setattr(AIOKafkaConnection, "_do_version_lookup", assume_versions)
+    with socket.create_server(("127.0.0.1", 0)) as broker:
+        broker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1_024)
+        run(send_and_give_up(broker.getsockname()[1]))
+
+        with broker.accept()[0] as peer, peer.makefile("rb") as stream, pytest.raises(ConnectionResetError):
+            stream.read(size)
