@@ -62,6 +62,10 @@ class InboxPositions:
         furthest = self._furthest.get(partition)
         return furthest if furthest and furthest.inbox == inbox else None
 
+    def includes(self, inbox: str) -> bool:
+        """Tell whether any record of this inbox has arrived."""
+        return any(position.inbox == inbox for position in self._furthest.values())
+
     def covers(self, position: InboxPosition) -> bool:
         """Tell whether the record at this position has already arrived."""
         furthest = self.find(position.inbox, position.partition)

@@ -155,7 +155,7 @@ def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) 
 
 
 def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
-    """Its answer, while it lasts; what was dropped waits, and the store works on."""
+    """Its answer, while it lasts; nothing waits for those files, and the store works on."""
     server.remove()
     forbidding = RedisServer("--rename-command", "BGREWRITEAOF", "", "--rename-command", "CONFIG", "")
 
@@ -164,13 +164,29 @@ def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
         await held.write(Drop("a"))
         assert not await held.files.step()
         assert "BGREWRITEAOF" in (held.files.trouble or "")
-        assert await held.files.find_oldest_drop() == 1
+        assert await held.files.find_oldest_drop() is None
+        assert await held.files.is_rewrite_forbidden()
         assert await held.store.rows(0, ["a"]) == [None]
 
     try:
         run(forbidding, story)
     finally:
         forbidding.remove()
+
+
+def test_the_files_are_covered_again_once_an_acl_allows_the_rewrite(server: RedisServer) -> None:
+    async def story(held: Held) -> None:
+        assert server.ask("ACL", "SETUSER", "default", "-bgsave") == "+OK"
+        await held.write(Put("a", {"t": SECRET}), Drop("a"))
+        assert not await held.files.step()
+        assert await held.files.is_rewrite_forbidden()
+
+        assert server.ask("ACL", "SETUSER", "default", "+bgsave") == "+OK"
+        await held.write(Put("b", {}), Drop("b"))
+        await held.rewritten()
+        assert not await held.files.is_rewrite_forbidden()
+
+    run(server, story)
 
 
 def test_a_drop_raises_unavailable_while_redis_is_down(server: RedisServer) -> None:

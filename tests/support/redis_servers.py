@@ -162,7 +162,14 @@ SHARED = {"redis": shared_redis, "kvrocks": shared_kvrocks}
 
 @contextmanager
 def run_cluster() -> Iterator[str]:
-    """Run three nodes that have a third of the slots each, and yield the URL of the first."""
+    """Run a cluster, and yield the URL of its first node."""
+    with run_nodes() as nodes:
+        yield f"redis://127.0.0.1:{next(iter(nodes))}"
+
+
+@contextmanager
+def run_nodes() -> Iterator[dict[int, RedisServer]]:
+    """Run three nodes that have a third of the slots each, and yield them by their ports."""
     with ExitStack() as stack:
         nodes: dict[int, RedisServer] = {}
         for number in range(3):
@@ -178,7 +185,7 @@ def run_cluster() -> Iterator[str]:
         for port in others:
             assert nodes[first].ask("CLUSTER", "MEET", "127.0.0.1", str(port)) == "+OK"
         until(lambda: all(node.ask("SET", "up", "1").startswith(("+OK", "-MOVED")) for node in nodes.values()))
-        yield f"redis://127.0.0.1:{first}"
+        yield nodes
 
 
 @cache

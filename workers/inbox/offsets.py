@@ -59,19 +59,20 @@ async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
     return {partition: commit.offset for partition, commit in (await fetch_commits(cluster)).items()}
 
 
-async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]:
+async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range] | None:
     """Wait at most `seconds` for the inbox's current records to be forwarded; return the remainder by partition.
 
-    Acknowledged records count even if they lie behind an open transaction. Raises Unavailable.
+    Acknowledged records count even if they lie behind an open transaction. Returns None if the topic cannot be seen.
+    Raises Unavailable.
     """
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
             _log.warning(
-                "%s does not exist, or this user may not see it: an erasure misses the events that wait there; run"
+                "%s does not exist, or this user may not see it: if it was used, erasures stay open; run"
                 " `mnemolog topics create`, or check the ACLs",
                 cluster.topic(INBOX),
             )
-            return {}
+            return None
 
         waiting = {number: offsets for number, offsets in enumerate(await fetch_ranges(cluster, INBOX)) if offsets}
         deadline = asyncio.get_running_loop().time() + seconds

@@ -1,0 +1,29 @@
+"""List the masters of a Redis Cluster."""
+
+from __future__ import annotations
+
+from mnemolog.projections.redis_store.client import Link
+
+_ABSENT = frozenset({"fail", "handshake", "noaddr"})
+
+
+async def list_masters(link: Link) -> list[tuple[str, int]]:
+    """Return host and port of each master; nothing for a single Redis. An empty host means the configured one.
+
+    Masters without slots are included, unless they are down: their files may have the rows of slots that have moved.
+    """
+    if (await link.read_info("cluster")).get("cluster_enabled") != "1":
+        return []
+    slot_ranges, nodes = await link.ask(("CLUSTER", "SLOTS"), ("CLUSTER", "NODES"))
+
+    addresses = {}
+    for line in nodes.decode().splitlines():  # "07c37dfe… 10.0.0.4:6379@16379 myself,master - 0 …"
+        node_id, address, flags, *_ = line.split()
+        if "master" in flags.split(",") and _ABSENT.isdisjoint(flags.split(",")):
+            host, _, port = address.partition("@")[0].rpartition(":")
+            addresses[node_id] = host, int(port)
+
+    # Only this reply has the endpoints that clients are meant to use, such as host names.
+    for _, _, (host, port, node_id, *_), *_ in slot_ranges:
+        addresses[node_id.decode()] = (host or b"").decode(), port
+    return sorted(set(addresses.values()))
