@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound
-from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED, NOTHING_FOUND
+from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED, NOTHING_FOUND, PERIOD_SHOWN
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -249,3 +249,52 @@ def test_the_async_client_looks_up_in_anthropics_form():
     assert tool["input_schema"] == turn.describe_tools("responses")[0]["parameters"]
     with pytest.raises(Invalid, match="one of chat_completions"):
         turn.describe_tools("gemini")
+
+
+def test_another_passage_of_a_text_that_the_turn_has_is_found_once(memory, chat):
+    days = " ".join(f"On day {day} walk along the river in Porto." for day in range(200))
+    memory.conversation("plans").add("user", f"Porto trip plan. {days} The flat's network is called kestrel.")
+    turn = chat.begin_turn("Porto trip plan")
+    assert "Porto trip plan" in turn.context.text
+    assert "kestrel" not in turn.context.text
+
+    assert "kestrel" in look_up(turn, {"query": "network of the flat"})
+    assert look_up(turn, {"query": "network of the flat"}) == NOTHING_FOUND
+
+
+def test_a_passage_that_was_cut_from_the_history_is_found(chat):
+    days = " ".join(f"On day {day} walk along the river in Porto." for day in range(150))
+    chat.begin_turn("Plan my trip").finish(f"{days} The flat's network is called kestrel. {days}")
+    turn = chat.begin_turn("I cannot get online", window=600, budget=0)
+    assert "kestrel" not in str(turn.messages)
+    assert "kestrel" in look_up(turn, {"query": "network of the flat"})
+
+
+def test_a_look_up_whose_words_match_nothing_gets_each_chat_of_its_period(memory, chat, source):
+    sections = [f"Section {number} of the report still needs some work." for number in range(40)]
+    for name, texts in {"a": ["The boiler leaks."], "b": ["I signed a lease."], "c": sections}.items():
+        memory.conversation(name).add_many([{"role": "user", "text": text, "created": "2026-03-03"} for text in texts])
+    day = {"since": "2026-03-03", "until": "2026-03-03"}
+
+    shown = look_up(chat.begin_turn("Write my diary.", budget=0), {"query": "topics discussed", **day})
+    assert all(part in shown for part in ("boiler", "lease", "report", PERIOD_SHOWN))
+    assert SECRET not in shown
+    assert "lease" not in look_up(chat.begin_turn("And the heating?", budget=0), {"query": "boiler", **day})
+    strict = chat.begin_turn("Once more.", budget=0, threshold=0.9)
+    assert look_up(strict, {"query": "topics discussed", **day}) == NOTHING_FOUND
+
+
+def test_three_ordinary_look_ups_leave_room_in_given_and_for_messages(memory, chat, source):
+    memory.add_many([{"text": f"Gate {number} has a code."} for number in range(184)])
+    turn = chat.begin_turn("Which one?")
+    shown = [look_up(turn, {"query": query}) for query in ("gate code by the walnut tree", "gate 7", "code")]
+    assert SECRET in turn.context.text + shown[0]
+    assert look_up(turn).startswith(OPENING)
+    assert len(turn.finish("All of them.").given) < 100
+
+
+def test_a_time_without_an_offset_is_local_for_a_model_and_utc_for_a_program(memory, chat, source):
+    morning = {"since": "2026-03-11T07:00", "until": "2026-03-11T09:00"}
+    turn = chat.begin_turn("How do I get in?", budget=0, timezone="Asia/Seoul")
+    assert SECRET in look_up(turn, {"query": "gate code", **morning})
+    assert not memory.context("gate code", timezone="Asia/Seoul", **morning).items
