@@ -9,9 +9,9 @@ from typing import Any
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
 
 from mnemolog.domain.look_alikes import restore_blocks
+from mnemolog.domain.model_apis.outcomes import read_result
 from mnemolog.domain.model_apis.results import format_result
 from mnemolog.domain.refs import REF
-from mnemolog.domain.steps import read_result
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
 from mnemolog.integrations.langchain.prompts import is_question, is_spoken

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 from mnemolog.domain.bookkeeping import STEP_NOTE
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
-from mnemolog.domain.steps import pair_steps, read_calls
+from mnemolog.domain.steps import pair_steps, read_all_calls
 from mnemolog.domain.transcript import read_metadata
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.corrections.undo_models import SHOWN_CHARACTERS, Abandonment, UndoAction, describe_row
@@ -66,11 +66,13 @@ async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[
 
 
 def _describe_calls(row: MessageRow) -> list[UndoAction]:
-    """Return a message's calls, or the call that a note of the chat route stands for."""
-    calls: list[tuple[str, str | None, str]] = [*read_calls(row)]
-    note = read_metadata(row, STEP_NOTE)
-    if isinstance(note, dict) and isinstance(note.get("call"), str):
-        calls.append((note["call"], None, ""))
+    """Return a message's calls, or those that a note of the chat route stands for."""
+    calls: list[tuple[str, str | None, str]] = [*read_all_calls(row)]
+    match read_metadata(row, STEP_NOTE):
+        case {"calls": [*call_ids]}:
+            calls += [(str(call_id), None, "") for call_id in call_ids]
+        case {"call": str(call_id)}:
+            calls.append((call_id, None, ""))
     if not calls:
         return []
 

@@ -1,7 +1,7 @@
 """Remember with which context each step of a relayed turn was written, without storing the step.
 
-A reply that calls a tool leaves a note with the call's id and a digest of the context. A later step leaves one only if
-its digest differs. Signed thinking is valid only under the digest of its own step.
+A reply that calls tools leaves a note with the calls' ids, for the plan of an undo, and a digest of the context.
+Signed thinking is valid only under the digest of its own step. A step without a note has that of the step before it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from mnemolog.domain.values.schema import NAME_LIMIT, Json
 from mnemolog.service.recall.models import TurnContext
 from mnemolog.service.turns.relayed_messages import Dialogue
 
+MOST_NOTED_CALLS = 1_000
 _HEAD_LINES = 2
 """A context begins with its tag and today's date."""
 
@@ -31,7 +32,8 @@ def make_digest(context: TurnContext, hidden_places: Iterable[int]) -> str:
 
 def make_note(reply_metadata: Mapping[str, Any] | None, digest: str) -> Json:
     """Return the metadata of the note for a reply."""
-    return {STEP_NOTE: {"call": _get_call_id(reply_metadata), "digest": digest}}
+    call_ids = [call.id[:NAME_LIMIT] for call in extract_calls(reply_metadata)[:MOST_NOTED_CALLS]]
+    return {STEP_NOTE: {"call": _get_call_id(reply_metadata), "calls": call_ids, "digest": digest}}
 
 
 def find_digests(dialogue: Dialogue, question: MessageRow, rows: Sequence[MessageRow]) -> dict[int, str | None]:

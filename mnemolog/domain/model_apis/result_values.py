@@ -1,0 +1,84 @@
+"""Read the values in what tools return: rows of databases, data frames, arrays and generators.
+
+Their libraries are not imported, so each is known by its methods. Their `str` has only an address, or cuts cells.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from enum import Enum
+from itertools import islice
+from typing import Any
+
+_MOST_ELEMENTS = 100_000
+"""A generator may never end."""
+_CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
+"""Of SQLAlchemy's rows, Polars' frames, Arrow's tables, pandas' series, NumPy's arrays and Polars' series."""
+_ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
+"""Such as `<shop.Order object at 0x7f3a>`."""
+
+
+def unpack_value(value: Any) -> Any:
+    """Return an object as a dict or a list of its values. Anything else is returned as it is."""
+    if hasattr(type(value), "__dataclass_fields__"):
+        import dataclasses  # Each hook loads this module, and must start quickly.
+
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping | list | tuple | str | bytes | bytearray | memoryview | BaseException | Enum):
+        return value
+
+    with suppress(Exception):  # The object only resembles a known kind, so its `str` is stored.
+        return _unpack_container(value)
+    return value
+
+
+def describe_value(value: object) -> str:
+    """Return the `str` of an object that has no values to read. In place of an address, say that nothing is known."""
+    text = str(value)
+    if _ADDRESS.fullmatch(text):
+        return f"[the tool returned a {type(value).__name__} that cannot be written as JSON]"
+    return text
+
+
+def _unpack_container(value: Any) -> Any:
+    kind = type(value)
+    if hasattr(kind, "iterrows"):
+        return _read_frame(value)
+    if hasattr(kind, "reset_index") and not value.index.is_unique:  # A dict would lose values of this series.
+        return [*value.items()]
+    if str(getattr(value, "dtype", "")).startswith("datetime64"):  # NumPy would give nanoseconds.
+        value = value.astype(str)
+
+    for name in _CONVERTERS:
+        if hasattr(kind, name):
+            return getattr(value, name)()
+    if hasattr(kind, "keys") and hasattr(kind, "__getitem__"):  # A row of SQLite or asyncpg.
+        names = [*value.keys()]
+        return dict(value) if len(set(names)) == len(names) else [*zip(names, value, strict=True)]
+
+    has_own_text = kind.__str__ is not object.__str__  # Such as a network, which yields millions of addresses.
+    if isinstance(value, Iterator | Collection) or (isinstance(value, Iterable) and not has_own_text):
+        return _read_elements(value)
+    return value
+
+
+def _read_frame(frame: Any) -> Any:
+    """Return the rows of a data frame of pandas, with its index unless that only numbers them."""
+    if any(frame.index.names) or frame.index.dtype.kind != "i":
+        frame = frame.reset_index(allow_duplicates=True)
+    return frame.to_dict("records" if frame.columns.is_unique else "split")
+
+
+def _read_elements(elements: Iterable[Any]) -> list[Any]:
+    """Return the first elements. If a generator raises, the exception follows what it has yielded."""
+    values: list[Any] = []
+    try:
+        values.extend(islice(elements, _MOST_ELEMENTS + 1))
+    except Exception as error:  # noqa: BLE001 # The tool has run, so its result must be stored.
+        values.append(error)
+
+    if len(values) > _MOST_ELEMENTS:
+        values[-1] = "[… further elements are not stored …]"
+    return values

@@ -1,0 +1,75 @@
+"""Keep the record that a tool has run when its call or its result is erased. Otherwise a model would run it again.
+
+The record is a note in the call's turn. It has no name and no id of the call, since either may be what is erased.
+It is stored before the erasure, and counts only once the call or the result is gone. So a crash between them is safe.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterator, Sequence
+from functools import partial
+
+from mnemolog.domain.aggregates.message import AddMessages, Conversation, NewMessage
+from mnemolog.domain.bookkeeping import ERASED_STEP
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
+from mnemolog.domain.result_messages import separate_results
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import find_failure, is_step, pair_steps, read_finished
+from mnemolog.domain.transcript import split_turns
+from mnemolog.projections.words.long_texts import process_rows
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.readers import make_filter
+from mnemolog.service.paging import iterate_rows
+from mnemolog.service.ports import Ports
+
+
+async def note_erased_steps(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
+    """Store a note for each call that would lose its record with these messages, while its question stays.
+
+    A rejected note is ignored, because nothing may stop an erasure.
+    """
+    steps: dict[Filter, list[MessageRow]] = defaultdict(list)
+    for row in await process_rows(erased, partial(_select_steps, erased)):
+        steps[make_filter(row)].append(row)
+
+    erased_ids = {row["id"] for row in erased}
+    for own_steps in steps.values():
+        rows = await _read_turns(ports, ctx.tenant, own_steps)
+        commands = await process_rows(rows, partial(_make_commands, rows, erased_ids))
+        await ports.bus.send_steps(ctx.lift_restriction(), commands)
+
+
+def _select_steps(rows: Sequence[MessageRow]) -> list[MessageRow]:
+    return [row for row in separate_results(rows) if is_step(row) or read_finished(row)]
+
+
+async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) -> list[MessageRow]:
+    """Return a conversation from the oldest question of these steps on."""
+    oldest = min(steps, key=lambda row: row["number"])
+    named = await ports.provenance.read_messages(tenant, {row["question"] for row in steps if "question" in row})
+    starts = [row for row in named if make_filter(row) == make_filter(oldest)]
+    starts.append(await ports.provenance.find_question(tenant, oldest) or oldest)
+
+    first = min(starts, key=lambda row: row["number"])
+    after = PageEnd(first["created"], "")
+    return [row async for row in iterate_rows(ports.queries.messages, tenant, make_filter(first), after)]
+
+
+def _make_commands(rows: Sequence[MessageRow], erased_ids: Container[str]) -> list[AddMessages]:
+    target = Conversation(agent=rows[0]["agent"], invoker=rows[0]["invoker"], group=rows[0]["group"])
+    turns = split_turns(separate_results(rows))
+    staying = [turn for turn in turns if turn[0]["role"] == "USER" and turn[0]["id"] not in erased_ids]
+    return [AddMessages(target=target, parts=(note,)) for turn in staying for note in _make_notes(turn, erased_ids)]
+
+
+def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Iterator[NewMessage]:
+    """Yield the notes for a turn. A result that stays needs none, since it is shown even without its call."""
+    counts = Counter[str]()
+    for reply, _, result in pair_steps(turn):
+        place = counts[reply["id"]]
+        counts[reply["id"]] += 1
+        if (result or reply)["id"] in erased_ids:
+            outcome = (find_failure(result) or "returned") if result else "unknown"
+            mark = {"reply": reply["id"], "place": place, "outcome": outcome}
+            yield NewMessage(role="TOOL", content=NO_WORDS, metadata={ERASED_STEP: mark}, question=turn[0]["id"])
