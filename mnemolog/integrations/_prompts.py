@@ -16,6 +16,8 @@ question without its context, and must omit reasoning that a provider signed for
   reasoning stays.
 - **No question or result passes for a context.** If one has a block like mnemolog's own, the model gets its tags with
   `&lt;`. That includes a context that your own tool returns, which stays readable. What is stored is not changed.
+- **What the search tool finds goes into the requests of its turn only**, and into the `given` of the later replies.
+  Checkpoints, sessions and a run's result have a fixed note in its place. The adapter's options bind each look-up.
 - **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
   removes some of the context.
 - **A reminder that a guard adds in the user's role is not stored.** The exceptions are a reminder within the question's
@@ -34,7 +36,7 @@ import hashlib
 import logging
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from mnemolog.client import Context, ContextItem
@@ -48,13 +50,14 @@ CONTEXT_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?
 class SteadyContext:
     """The context of one question, through the model calls of a run.
 
-    `digest` and `stale_steps` hold no text, so they can be stored for a run that goes on elsewhere. The first
-    `stale_steps` messages after the question were written with another context.
+    Only `context` holds text, so the other fields can be stored for a run that goes on elsewhere. The first
+    `stale_steps` messages after the question were written with another context, or other results of look-ups.
     """
 
     context: Context | None = None
     digest: str | None = None
     stale_steps: int = 0
+    found_digests: list[str] = field(default_factory=list)
 
     def renew(self, fresh: Context, steps: int, hidden_ids: Iterable[str] = ()) -> Context:
         """Return the context for a call `steps` messages after the question.
@@ -72,6 +75,14 @@ class SteadyContext:
             self.digest = digest
             self.stale_steps = steps
         return self.context
+
+    def note_found(self, found: Iterable[Context], steps: int) -> None:
+        """Note what the question's look-ups find now. If one had found something else, all `steps` are stale."""
+        outlines = [[(item.id, item.version, len(item.text)) for item in context.items] for context in found]
+        digests = [hashlib.sha256(str(outline).encode()).hexdigest()[:8] for outline in outlines]
+        if digests[: len(self.found_digests)] != self.found_digests:
+            self.stale_steps = steps
+        self.found_digests = digests
 
 
 def add_context(content: Any, context: str, part_type: str) -> Any:
@@ -108,7 +119,7 @@ def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[Con
     given = [item for item in context.items if _flatten(item.text) in words]
     if len(given) < len(context.items):
         message = (
-            "%d of %d recalled texts did not reach the model, because %s took them out of the question; if that is"
+            "%d of %d recalled texts did not reach the model, because %s took them out of the request; if that is"
             " not intended, make it keep the recalled context"
         )
         _log.warning(message, len(context.items) - len(given), len(context.items), culprit)

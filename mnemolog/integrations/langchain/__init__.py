@@ -3,7 +3,7 @@
     from langchain.agents import create_agent
     from mnemolog.integrations.langchain import MnemologMiddleware
 
-    agent = create_agent(model, middleware=[MnemologMiddleware("./memory", user="ann")])
+    agent = create_agent(model, middleware=[MnemologMiddleware("./memory", user="ann", search_tool=True)])
 
 1. Questions and steps are stored as the model gets them, and the answer as the run returns it, wherever the middleware
    stands in the list. A sub-agent's chat and LangChain's own messages are not stored.

@@ -15,6 +15,7 @@ from mnemolog.domain.refs import REF
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
 from mnemolog.integrations.langchain.prompts import is_question, is_spoken
+from mnemolog.integrations.langchain.search import is_note
 
 _HIDDEN = "[…]"
 _COMPARED_STEP_CHARACTERS = 2_000
@@ -47,12 +48,15 @@ def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
 
 
 def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]) -> list[dict[str, Any]]:
-    """Return the steps to store, each in the version found among the last steps of `received`."""
+    """Return the steps to store, each in the version found among the last steps of `received`.
+
+    The search tool's note is stored as it is, and not as the text that the model got in its place.
+    """
     versions = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
     for step in steps:
         if step.id and (version := versions.get(_get_step_key(step))):
-            entries.append(_describe(version) | {"metadata": {REF: make_ref(step.id)}})
+            entries.append(_describe(step if is_note(step) else version) | {"metadata": {REF: make_ref(step.id)}})
             if isinstance(version, AIMessage):
                 entries[-1]["tool_calls"] = [
                     describe_call(call["id"], call["name"], call["args"]) for call in version.tool_calls

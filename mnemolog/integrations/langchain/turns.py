@@ -16,11 +16,13 @@ from mnemolog.client import AsyncMemory, Context, Message, NotFound, recall, tur
 from mnemolog.client.model_objects import prepare_message, prepare_reply
 from mnemolog.client.requests import MOST_AT_ONCE, PAGE
 from mnemolog.domain.refs import REF
+from mnemolog.integrations._look_ups import run_look_ups
 from mnemolog.integrations._recall import ContextOptions, select_recent_texts
 from mnemolog.integrations._shared import make_ref, repair_text, split_batches
 from mnemolog.integrations.langchain import history
 from mnemolog.integrations.langchain.prompts import Prompt, find_question, is_question, is_spoken
 from mnemolog.integrations.langchain.runs import Run
+from mnemolog.integrations.langchain.search import list_look_ups
 
 _log = logging.getLogger("mnemolog.integrations")
 
@@ -41,6 +43,7 @@ class OpenTurn(TypedDict):
     """The model's last reply was final. Otherwise, the run's last message is LangChain's or a tool's."""
     digest: NotRequired[str | None]
     stale_steps: NotRequired[int]
+    found_digests: NotRequired[list[str]]
 
 
 class TurnWriter:
@@ -121,6 +124,19 @@ class TurnWriter:
             **options,
         )
         return await self._memory.send(request)
+
+    async def look_up(
+        self, steps: Sequence[BaseMessage], context: Context, timezone: str | None, options: ContextOptions
+    ) -> dict[str, Context]:
+        """Return what the search tool's calls among the `steps` find, by call id."""
+        calls = list_look_ups(steps)
+        question_id = self.turn["question"]
+        if calls and question_id is None:  # A sub-agent searches within the turn of the agent that has called it.
+            last = await self.conversation.messages(last=1, withdrawn=False)
+            question_id = last[0].id if last else None
+
+        filters = {**options, **self._address, "timezone": timezone}
+        return await run_look_ups(self._memory, calls, question_id, context, filters)
 
     async def store_request(self, prompt: Prompt, messages: Sequence[BaseMessage]) -> None:
         """Store the run's questions and last steps that are not stored yet, as they appear in the model's request."""

@@ -1,15 +1,16 @@
 """Sessions of the OpenAI Agents SDK, stored in mnemolog.
 
     from agents import Agent, Runner
-    from mnemolog.integrations.openai_agents import MnemologSession
+    from mnemolog.integrations.openai_agents import MnemologSession, search_tool
 
+    agent = Agent(name="Support", tools=[search_tool])
     session = MnemologSession("ticket-4711", user="ann")
     result = await Runner.run(agent, "Where is my order?", session=session, run_config=session.recall())
 
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are rejected, all are rolled back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
-4. Withdrawn items are left out, and so are those whose call, result or answer is gone.
+4. Withdrawn items are left out, and so are those whose call, result or answer is gone. A line tells of such a call.
    An answer is withdrawn if it repeats what was undone or erased during its run.
    If the question itself is erased, the rest of a run with `recall` is not stored, wherever the run goes on.
 5. `recall` puts the context before the newest question of each model call. It never becomes an item.
@@ -17,6 +18,7 @@
 """
 
 from mnemolog.integrations.openai_agents.items import Item
+from mnemolog.integrations.openai_agents.search import search_tool
 from mnemolog.integrations.openai_agents.session import MnemologSession
 
-__all__ = ["Item", "MnemologSession"]
+__all__ = ["Item", "MnemologSession", "search_tool"]

@@ -2,6 +2,8 @@
 
 OpenAI's API rejects a call without its result, a result without its call, reasoning without the item that followed it,
 and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers.
+
+A tool has run all the same, so a line of data stands for each call that is left out.
 """
 
 from __future__ import annotations
@@ -10,8 +12,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from mnemolog.client import Message
+from mnemolog.domain import call_blocks
 from mnemolog.domain.references import BY_PERSON
 from mnemolog.integrations.openai_agents.items import PLACEHOLDER_ID, Item, is_output, is_question, to_item
+
+_RESULT_CHARACTERS = 1_000
 
 
 class StoredItem(NamedTuple):
@@ -54,11 +59,47 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
         if not (is_lone or is_empty or has_lost_half(place, message, item)):
             kept.append(standing[place])
 
-    items = [_demote_instruction(entry) for entry in reversed(kept)]
+    items = [demote_instruction(entry) for entry in reversed(kept)]
     return _hide_ids_after_gaps(items) if for_model else items
 
 
-def _demote_instruction(stored: StoredItem) -> StoredItem:
+def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> list[StoredItem]:
+    """Add a line for each call whose items are not `kept`, so that the model does not make up for it."""
+    kept_ids = {message.id for message, _ in kept}
+    halves: dict[tuple[str | None, str], list[StoredItem]] = {}
+    for message in messages:
+        item = {} if message.id in kept_ids else to_item(message)
+        if "call_id" in item or item.get("type") == "mcp_call":
+            key = message.question, str(item.get("call_id", message.id))
+            halves.setdefault(key, []).append(StoredItem(message, item))
+    lines = sorted(map(_describe_lost_call, halves.values()), key=lambda line: -line.message.number)
+
+    merged = []
+    for entry in kept:
+        # Nothing may stand between parallel calls and their results.
+        while lines and lines[-1].message.number < entry.message.number and "call_id" not in entry.item:
+            merged.append(lines.pop())
+        merged.append(entry)
+    return [*merged, *reversed(lines)]
+
+
+def _describe_lost_call(halves: Sequence[StoredItem]) -> StoredItem:
+    """Return the line for a call, for its result, or for both. OpenAI runs an `mcp_call`, which is both in one item."""
+    first, last = halves[0], halves[-1]
+    name = "" if is_output(first.item) else str(first.item.get("name") or first.item.get("type"))
+    if not is_output(last.item) and "output" not in last.item:
+        outcome = call_blocks.NO_RESULT
+    elif last.message.withdrawn:
+        outcome = call_blocks.WITHDRAWN_RESULT
+    else:
+        text = last.message.text
+        outcome = call_blocks.format_outcome(text[:_RESULT_CHARACTERS] + "…" * (len(text) > _RESULT_CHARACTERS))
+
+    block = f"{call_blocks.BLOCK_START}{call_blocks.format_withdrawn_call(name)} {outcome}{call_blocks.BLOCK_END}"
+    return StoredItem(last.message, {"role": "assistant", "content": block})
+
+
+def demote_instruction(stored: StoredItem) -> StoredItem:
     """Return a system item as the user's, unless it is in a system message with words and without the person's mark.
 
     A person's own credential can put such an item into the metadata of any message. A session that runs with that

@@ -1,0 +1,120 @@
+"""What the SDK's compaction puts in place of a session's items. The messages themselves stay.
+
+1. A summary is one message, which is neither recalled nor learned. It names the items that compaction has kept by their
+   messages' numbers, so it has no copy of them.
+2. It has a digest of the messages that stood when it was made. If one is undone or erased, the summary is void.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Self
+
+from mnemolog.client import Message
+from mnemolog.integrations._prompts import CONTEXT_BLOCK
+from mnemolog.integrations.openai_agents.history import StoredItem, demote_instruction
+from mnemolog.integrations.openai_agents.items import Item, describe_item, is_question, to_item, to_message
+
+_MARK = "mnemolog.compacted"
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """Stands for the `count` messages up to the number `through`. An entry is a new item, or a message's number."""
+
+    message: Message
+    through: int
+    count: int
+    digest: str
+    entries: list[Any]
+
+    @classmethod
+    def parse(cls, message: Message) -> Self | None:
+        """Return the summary that a message holds, or None."""
+        if not is_summary(message):
+            return None
+        match message.metadata[_MARK], to_item(message):
+            case {"through": int(through), "count": int(count), "digest": str(digest)}, {"items": [*entries]}:
+                return cls(message, through, count, digest, entries)
+            case _:
+                return None
+
+    def fits(self, messages: Sequence[Message]) -> bool:
+        """Tell whether exactly those messages stand that stood when the summary was made."""
+        return not self.message.withdrawn and _make_digest(self._list_covered(messages)) == self.digest
+
+    def has_lost_source(self, messages: Sequence[Message]) -> bool:
+        """Tell whether one of its messages was erased, so that it can never fit again."""
+        return len(self._list_covered(messages)) < self.count
+
+    def shorten(self, stored: Sequence[StoredItem]) -> list[StoredItem]:
+        """Return the summary's items, and then the later ones."""
+        by_number = {entry.message.number: entry for entry in stored}
+        own = []
+        for entry in self.entries:
+            if isinstance(entry, dict):
+                own.append(demote_instruction(StoredItem(self.message, entry)))
+            elif isinstance(entry, int) and entry in by_number:
+                own.append(by_number[entry])
+        return [*own, *(entry for entry in stored if entry.message.number > self.through)]
+
+    def _list_covered(self, messages: Sequence[Message]) -> list[Message]:
+        return [message for message in drop_summaries(messages) if message.number <= self.through]
+
+
+def is_summary(message: Message) -> bool:
+    """Tell whether a message holds a summary."""
+    return _MARK in message.metadata
+
+
+def drop_summaries(messages: Sequence[Message]) -> list[Message]:
+    """Return the messages of the chat itself."""
+    return [message for message in messages if not is_summary(message)]
+
+
+def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: Sequence[Message]) -> Item:
+    """Return the message that makes `items` stand for the `stored` items, which were read from `messages`."""
+    numbers: dict[str, deque[int]] = defaultdict(deque)
+    for message, item in stored:
+        if not is_summary(message):
+            numbers[_identify(item)].append(message.number)
+
+    entries: list[Item | int] = []
+    for item in items:
+        originals = numbers[_identify(item)]
+        entries.append(originals.popleft() if originals else _strip_context(item))
+
+    covered = drop_summaries(messages)
+    through = max((message.number for message in covered), default=-1)
+    summary = to_message({"type": "mnemolog.summary", "items": entries}, "[compaction]")
+    summary["metadata"][_MARK] = {"through": through, "count": len(covered), "digest": _make_digest(covered)}
+    return summary
+
+
+def _identify(item: Item) -> str:
+    """Return what an item shares with its copy. Compaction returns a question in another form, and with its context."""
+    if item.get("role") in ("user", "system", "developer"):
+        return f"{item['role']} {describe_item(_strip_context(item)).strip()}"
+    if "call_id" in item:
+        return f"{item.get('type')} {item['call_id']}"
+    return json.dumps(item, sort_keys=True)
+
+
+def _strip_context(item: Item) -> Item:
+    def strip(value: Any) -> Any:
+        if isinstance(value, list):
+            return [strip(part) for part in value]
+        if isinstance(value, dict) and "text" in value:
+            return {**value, "text": strip(value["text"])}
+        return CONTEXT_BLOCK.sub("", value) if isinstance(value, str) else value
+
+    return {**item, "content": strip(item.get("content"))} if is_question(item) else item
+
+
+def _make_digest(messages: Sequence[Message]) -> str:
+    standing = sorted(f"{message.number} {message.id}" for message in messages if not message.withdrawn)
+    return hashlib.sha256("\n".join(standing).encode()).hexdigest()[:32]
