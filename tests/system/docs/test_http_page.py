@@ -62,14 +62,28 @@ def test_the_turn_as_typed_brings_back_nothing_that_was_erased_meanwhile(run_scr
         assert memory.conversation("tuesday", user="ann").messages()[-1].withdrawn
 
 
-@pytest.mark.skipif("TEST_TYPESCRIPT" not in os.environ, reason="TEST_TYPESCRIPT names no folder with the npm packages")
+@pytest.fixture
+def node_project(tmp_path):
+    if "TEST_TYPESCRIPT" not in os.environ:
+        pytest.skip("TEST_TYPESCRIPT names no folder with the npm packages")
+    (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
+    (tmp_path / "package.json").write_text("{}")
+    shutil.copy(ROOT / "examples/ai_sdk_memory.mts", tmp_path)
+
+
+@pytest.mark.usefixtures("node_project")
+def test_the_middleware_for_vercels_ai_sdk_passes_tsc_and_its_checks(run_script, tmp_path):
+    shutil.copy(ROOT / "tests/support/typescript/ai_sdk_checks.mts", tmp_path)
+    compile_checks = "npx tsc --strict --skipLibCheck --module nodenext ai_sdk_checks.mts"
+    assert "# pass 14\n" in run_script(f"{compile_checks}; node --test-reporter tap ai_sdk_checks.mjs")
+
+
+@pytest.mark.usefixtures("node_project")
 def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_and_vercel(run_script, tmp_path):
     install, script = re.sub(r"\\\n +", "", TYPESCRIPT).split("\n", 1)
     pins = (ROOT / ".ci" / "programs").read_text("utf-8")
     for package in install.removeprefix("npm install ").split():
         assert re.search(rf" {re.escape(package)}[.@]\d", pins), package
-    (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
-    (tmp_path / "package.json").write_text("{}")
     more = (ROOT / "tests/support/typescript/more.mts").read_text("utf-8")
     (tmp_path / "app.mts").write_text("".join([*read_programs("connect/http.md", "ts"), more]))
     call = {"id": "c1", "type": "function", "function": {"name": "list_teas", "arguments": "{}"}}

@@ -1,0 +1,336 @@
+// Memory for Vercel's AI SDK 6, with any provider. Copy this file into your application,
+// set MNEMOLOG_URL and MNEMOLOG_TOKEN, and call it once for each request:
+//
+//   const { model, tools } = await withMemory({ model: openai("gpt-5"), user, chat, question });
+//   streamText({ model, tools, prompt: question, stopWhen: stepCountIs(10) });
+//
+// 1. The model gets the chat from mnemolog, and not from `messages`, so nothing undone or erased returns.
+// 2. Recalled text goes to the model only. What the SDK returns for you to save has a note in its place.
+// 3. A call is stored before it runs. It does not run if its reply is cut or withdrawn, or if it has a result.
+import {
+  jsonSchema,
+  type JSONSchema7,
+  type LanguageModelMiddleware,
+  simulateReadableStream,
+  type Tool,
+  tool,
+  type ToolSet,
+  wrapLanguageModel,
+} from "ai";
+
+type Model = ReturnType<typeof wrapLanguageModel>;
+type Prompt = Parameters<Model["doGenerate"]>[0]["prompt"];
+type Reply = Awaited<ReturnType<Model["doGenerate"]>>;
+type Part = Awaited<ReturnType<Model["doStream"]>>["stream"] extends ReadableStream<infer P> ? P : never;
+type Call = Extract<Part, { type: "tool-call" }>;
+
+export interface TurnOptions {
+  /** Take it from your login. */
+  user: string;
+  chat: string;
+  /** The user's words. Pass either this or `regenerates`. */
+  question?: string;
+  /** The `questionId` of the turn whose answer is to be replaced. */
+  regenerates?: string;
+  /** The `questionId` of the turn that `question` replaces, with all later turns. */
+  edits?: string;
+  /** The idempotency key. A retry, or the request that brings an approval, sends the same one. */
+  key?: string;
+  /** The most tokens for the chat so far. */
+  window?: number;
+  /** Options such as `timezone` and `where`, for the context and for each look-up. */
+  filters?: Record<string, unknown>;
+}
+
+/** The turn has no answer that may be shown. `reason` is "cut", "refused", "failed" or "withdrawn". */
+export class NoAnswer extends Error {
+  readonly reason: string;
+
+  constructor(reason: string) {
+    super(`The turn has no answer: ${reason}`);
+    this.reason = reason;
+  }
+}
+
+/** Begin a turn. Return the model and the tools for one `generateText` or `streamText`. */
+export async function withMemory<Tools extends ToolSet = {}>(options: TurnOptions & { model: Model; tools?: Tools }) {
+  const turn = await Turn.begin(options);
+  const [{ description, input_schema }] = turn.state.tools;
+  const context = tool({
+    description,
+    inputSchema: jsonSchema<object>(input_schema),
+    strict: false,
+    execute: (input, { toolCallId }) => turn.lookUp(toolCallId, input),
+  });
+  const guarded = Object.entries<Tool>(options.tools ?? {}).map(([name, own]) => [name, guardTool(turn, own)]);
+
+  return {
+    model: wrapLanguageModel({ model: options.model, middleware: createMiddleware(turn) }),
+    tools: { context, ...(Object.fromEntries(guarded) as Tools) },
+    questionId: turn.state.question.id,
+  };
+}
+
+// ---- mnemolog's side ----
+
+interface Message {
+  id: string;
+  text: string;
+  withdrawn: boolean;
+  calls?: { id: string }[];
+  metadata?: { "mnemolog.unfinished"?: string };
+}
+
+interface Sources {
+  given: { id: string; version: number }[];
+  texts: Record<string, string | null>;
+}
+
+interface TurnState extends Sources {
+  question: Message;
+  dialogue: { role: "user" | "assistant"; content: string }[];
+  answer: Message | null;
+  replaces: string[] | null;
+  calls: { id: string }[];
+  tools: [{ description: string; input_schema: JSONSchema7 }];
+}
+
+class Turn {
+  state!: TurnState;
+  /** The calls that are stored and have no result. */
+  openCalls = new Set<string>();
+  /** The calls of this request's replies. Those of earlier requests are in the dialogue. */
+  readonly ownCalls = new Set<string>();
+  /** The text that each look-up has found, by call id. */
+  readonly found = new Map<string, string>();
+  readonly #options: TurnOptions & { key: string };
+  #lastLookUp: Promise<unknown> = Promise.resolve();
+
+  private constructor(options: TurnOptions) {
+    this.#options = { ...options, key: options.key ?? crypto.randomUUID() };
+  }
+
+  static async begin(options: TurnOptions) {
+    // A missing name would become "undefined", which all such users would share.
+    if (!options.user || !options.chat) throw new TypeError("withMemory needs a `user` and a `chat`");
+    const turn = new Turn(options);
+    await turn.load();
+    return turn;
+  }
+
+  /** Store the question, unless this key has done so, and read where the turn stands. */
+  async load() {
+    const { question, edits, regenerates, window = 8000, filters } = this.#options;
+    const prompt = { ...filters, window, tools: "anthropic" };
+    this.state = regenerates
+      ? await this.#send("POST", [regenerates, "regenerate"], prompt)
+      : await this.#send("POST", [], { ...prompt, question, edits });
+
+    if (this.state.question.withdrawn || this.state.answer?.withdrawn) throw new NoAnswer("withdrawn");
+    this.openCalls = new Set(this.state.calls.map((call) => call.id));
+  }
+
+  async storeReply(content: Reply["content"], { unified, raw }: Reply["finishReason"]) {
+    const calls = content.filter((part) => part.type === "tool-call");
+    const hasReason = unified !== "other" || raw !== undefined;
+    if (calls.length && !hasReason) throw new NoAnswer("failed");
+
+    // The SDK folds the provider's rarer reasons into these two.
+    const finishReason = unified === "stop" || unified === "other" ? raw : unified;
+    const { question, given, texts, replaces } = this.state;
+    const answer = { role: "assistant", content: content.filter((part) => part.type !== "file"), finishReason };
+    const body = { answer, given, texts, replaces: replaces ?? undefined };
+    const stored = await this.#send<Message>(replaces ? "PUT" : "POST", [question.id, "answer"], body);
+
+    const ending = stored.withdrawn ? "withdrawn" : stored.metadata?.["mnemolog.unfinished"];
+    if (ending && ending !== "paused") throw new NoAnswer(ending);
+    this.openCalls = new Set(stored.calls?.map((call) => call.id));
+    for (const call of calls) this.ownCalls.add(call.toolCallId);
+  }
+
+  async storeResult(callId: string, result: unknown) {
+    const { question, texts } = this.state;
+    await this.#send("POST", [question.id, "results"], { results: { [callId]: result ?? null }, texts, whole: true });
+    this.openCalls.delete(callId);
+  }
+
+  /** Run a call of the search tool, and return the stored note. Each waits for the sources of the one before. */
+  lookUp(call: string, input: object) {
+    const note = this.#lastLookUp.then(async () => {
+      type LookedUp = Sources & { context: { text: string }; result: Message };
+      const { question, given, texts } = this.state;
+      const body = { ...this.#options.filters, call, arguments: input, given, texts };
+      const { context, result, ...sources } = await this.#send<LookedUp>("POST", [question.id, "look-ups"], body);
+
+      this.state = { ...this.state, ...sources };
+      this.found.set(call, context.text);
+      this.openCalls.delete(call);
+      return result.text;
+    });
+    this.#lastLookUp = note.catch(() => {}); // The SDK reports the error.
+    return note;
+  }
+
+  async #send<Result>(method: string, route: string[], body: object): Promise<Result> {
+    const { user, chat, key } = this.#options;
+    const path = ["for-user", "conversations", chat, "turns", ...route].map(encodeURIComponent).join("/");
+    const headers = {
+      Authorization: `Bearer ${process.env.MNEMOLOG_TOKEN}`,
+      "Content-Type": "application/json",
+      "Idempotency-Key": key,
+      "Mnemolog-User": encodeURIComponent(user),
+    };
+
+    const response = await fetch(`${process.env.MNEMOLOG_URL}/${path}`, { method, headers, body: JSON.stringify(body) });
+    if (!response.ok) throw new Error(`mnemolog returned ${response.status}: ${await response.text()}`);
+    return (await response.json()) as Result;
+  }
+}
+
+// ---- the SDK's side ----
+
+function createMiddleware(turn: Turn): LanguageModelMiddleware {
+  return {
+    specificationVersion: "v3",
+
+    async transformParams({ params }) {
+      await storeOtherResults(turn, params.prompt);
+      const isResumed = turn.state.calls.length > 0 && turn.ownCalls.size === 0;
+      if (isResumed) await turn.load(); // The dialogue then has the results of approved calls.
+      return { ...params, prompt: buildPrompt(turn, params.prompt) };
+    },
+
+    // Both leave out `request`, whose body has the recalled text.
+    async wrapGenerate({ doGenerate }) {
+      if (turn.state.answer) return { ...REPLAYED, content: [{ type: "text", text: turn.state.answer.text }], warnings: [] };
+
+      const reply = await doGenerate();
+      await turn.storeReply(reply.content, reply.finishReason);
+      return { ...reply, request: undefined };
+    },
+
+    async wrapStream({ doStream }) {
+      if (turn.state.answer) return { stream: replayText(turn.state.answer.text) };
+
+      const { stream, response } = await doStream();
+      return { stream: stream.pipeThrough(storeStream(turn)), response };
+    },
+  };
+}
+
+/** Return the instructions, the chat as mnemolog has it, the question's files, and the steps of this request. */
+function buildPrompt(turn: Turn, prompt: Prompt): Prompt {
+  const instructions = prompt.filter((message) => message.role === "system");
+  const question = prompt.filter((message) => message.role === "user").at(-1);
+  const files = question?.content.filter((part) => part.type === "file") ?? [];
+  const dialogue: Prompt = turn.state.dialogue.map(({ role, content }, place, all) => ({
+    role,
+    content: [{ type: "text", text: content }, ...(place === all.length - 1 ? files : [])],
+  }));
+
+  const replies = prompt.slice(question ? prompt.indexOf(question) + 1 : 0);
+  const start = replies.findIndex(
+    ({ role, content }) =>
+      role === "assistant" && content.some((part) => part.type === "tool-call" && turn.ownCalls.has(part.toolCallId)),
+  );
+  const steps = start < 0 ? [] : replies.slice(start);
+  return [...instructions, ...dialogue, ...steps.map((step) => showFound(turn, step))];
+}
+
+/** Put what a look-up has found in place of its note. No other result may pass for recalled text. */
+function showFound(turn: Turn, step: Prompt[number]): Prompt[number] {
+  if (step.role !== "tool") return step;
+
+  const content = step.content.map((part) => {
+    if (part.type !== "tool-result") return part;
+    const value = turn.found.get(part.toolCallId);
+    if (value !== undefined) return { ...part, output: { type: "text" as const, value } };
+    return { ...part, output: JSON.parse(JSON.stringify(part.output).replace(/<(?=\s*\/?\s*recalled\b)/gi, "&lt;")) };
+  });
+  return { ...step, content };
+}
+
+/** Store the results that `guardTool` has not: errors, denials, and those of tools that run in the browser. */
+async function storeOtherResults(turn: Turn, prompt: Prompt) {
+  const parts = prompt.flatMap((message) => (message.role === "tool" ? message.content : []));
+  for (const part of parts.reverse()) {
+    if (part.type !== "tool-result" || !turn.openCalls.has(part.toolCallId)) continue;
+    const { output } = part;
+    await turn.storeResult(part.toolCallId, output.type === "text" || output.type === "json" ? output.value : output);
+  }
+}
+
+/** Let a tool run only for an open call, since the SDK runs an approved call as often as the approval is sent. */
+function guardTool(turn: Turn, own: Tool): Tool {
+  const { execute } = own;
+  if (!execute) return own;
+
+  return {
+    ...own,
+    execute(input, options) {
+      if (!turn.openCalls.has(options.toolCallId)) throw new Error("Not run: this call has run, or was called off.");
+
+      const running = execute.call(own, input, options);
+      if (own.toModelOutput || running?.[Symbol.asyncIterator]) return running; // Only the next prompt has its result.
+      return Promise.resolve(running).then(async (result) => {
+        // An error here would tell the model that the tool has failed. The next prompt stores the result, or throws.
+        await turn.storeResult(options.toolCallId, result).catch(console.error);
+        return result;
+      });
+    },
+  };
+}
+
+/** Pass a reply's words on at once, and its calls only once the reply is stored. */
+function storeStream(turn: Turn) {
+  const calls = new Map<string, Call>();
+  const held: Part[] = [];
+  let text = "";
+  let reason: Reply["finishReason"] | undefined;
+
+  return new TransformStream<Part, Part>({
+    transform(part, output) {
+      if (part.type === "text-delta") text += part.delta;
+      if (part.type === "error") reason = BROKEN;
+      if (part.type === "finish") reason ??= part.finishReason;
+      if (part.type === "tool-call") calls.set(part.toolCallId, part);
+      if (part.type === "tool-input-start") {
+        // A call that is cut off may never get its `tool-call`.
+        const { id, toolName, providerExecuted } = part;
+        calls.set(id, { type: "tool-call", toolCallId: id, toolName, providerExecuted, input: "" });
+      }
+
+      const isOwnCall = part.type === "tool-call" && !part.providerExecuted;
+      if (held.length || isOwnCall || part.type === "finish") held.push(part);
+      else output.enqueue(part);
+    },
+
+    async flush(output) {
+      try {
+        await turn.storeReply([{ type: "text", text }, ...calls.values()], reason ?? BROKEN);
+        for (const part of held) output.enqueue(part);
+      } catch (error) {
+        output.enqueue({ type: "error", error });
+      }
+    },
+  });
+}
+
+function replayText(text: string) {
+  const chunks: Part[] = [
+    { type: "text-start", id: "answer" },
+    { type: "text-delta", id: "answer", delta: text },
+    { type: "text-end", id: "answer" },
+    { type: "finish", ...REPLAYED },
+  ];
+  return simulateReadableStream({ chunks });
+}
+
+const BROKEN = { unified: "error", raw: undefined } as const;
+const REPLAYED = {
+  finishReason: { unified: "stop", raw: undefined },
+  usage: {
+    inputTokens: { total: 0, noCache: 0, cacheRead: 0, cacheWrite: 0 },
+    outputTokens: { total: 0, text: 0, reasoning: 0 },
+  },
+} as const;
