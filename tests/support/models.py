@@ -98,9 +98,9 @@ def take_notes(handler):
 
 
 def chat(handler, text="Noted."):
-    """Answer as a chat's model: call the first tool if the user spoke last, else say the text, streamed if asked."""
+    """Answer as a chat's model: call the first tool if the user spoke last, else say the text. A stream only speaks."""
     body = handler.body
-    if body.get("tools") and body["messages"][-1]["role"] == "user":
+    if body.get("tools") and body["messages"][-1]["role"] == "user" and not body.get("stream"):
         tool = body["tools"][0]["function"]
         arguments = dict.fromkeys(tool.get("parameters", {}).get("properties", ()), text)
         function = {"name": tool["name"], "arguments": json.dumps(arguments)}
