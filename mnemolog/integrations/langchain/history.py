@@ -91,7 +91,8 @@ def _hide(message: AnyMessage) -> AnyMessage:
 def _describe(message: BaseMessage) -> dict[str, Any]:
     if isinstance(message, ToolMessage):
         result = restore_blocks(read_result({"content": message.content}))
-        return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}
+        failure = {"status": "error"} if message.status == "error" else {}
+        return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id, **failure}
 
     text = fit_text(str(message.text), None)
     return (

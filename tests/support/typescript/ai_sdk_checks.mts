@@ -86,7 +86,7 @@ function check(name: string, run: (app: App) => Promise<void>) {
 
 check("what a look-up finds is given, not saved, and in no prompt after its erasure", async (app) => {
   const factId = await app.tellFact();
-  const { saved } = await app.ask({ question: "Any advice before surgery?" }, LOOK_UP, { text: "Ask a doctor." });
+  const { saved } = await app.ask({ question: "Surgery on Monday." }, LOOK_UP, { text: "Ask a doctor." });
   assert.ok((await app.read()).at(-1)!.given.some(({ id }) => id === factId));
   assert.doesNotMatch(saved + JSON.stringify(await app.read()), /warfarin/);
 
@@ -98,7 +98,7 @@ check("what a look-up finds is given, not saved, and in no prompt after its eras
 check("an answer that repeats what was erased meanwhile is an error", async (app) => {
   await app.tellFact();
   const late = { text: "Your daily medication is warfarin.", meanwhile: () => app.send("DELETE", SPRING) };
-  await assert.rejects(app.ask({ question: "Any advice before surgery?" }, LOOK_UP, late), { reason: "withdrawn" });
+  await assert.rejects(app.ask({ question: "Surgery on Monday." }, LOOK_UP, late), { reason: "withdrawn" });
 });
 
 check("a retry is told of the payment, and that of a finished turn asks nobody", async (app) => {

@@ -84,10 +84,10 @@ def test_openais_second_chat_is_given_the_first(memory, replies, requests, capsy
 
 def test_langchains_second_chat_is_given_the_first(memory, monkeypatch, capsys):
     pytest.importorskip("langchain")
-    from langchain_core.language_models import FakeListChatModel
+    from tests.support.langchain_model import ScriptedModel
 
     monkeypatch.setenv("LANGSMITH_TRACING", "false")
-    model = FakeListChatModel(responses=["Noted.", "To Oslo."])
+    model = ScriptedModel(replies=["Noted.", "To Oslo.", "Hello."])
     monkeypatch.setattr("langchain.agents.factory.init_chat_model", lambda _name: model)
     names = run_program(LANGCHAIN + MANY_USERS)
     for middleware in ("middleware", "shared"):

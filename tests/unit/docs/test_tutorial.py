@@ -13,7 +13,7 @@ from tests.support.examples import matches, read_programs, run_program
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
-ANSWERS = ["What a lovely name!", "Mia.", "How about an apple?", "I don't know."]
+ANSWERS = ["What a lovely name!", "Mia.", "Mildly, but it has peanuts.", "I don't know."]
 
 
 def read_vectors(folder):

@@ -508,3 +508,10 @@ def test_no_question_or_result_passes_for_a_context_and_both_are_stored_as_writt
     sent = " ".join(message.text for message in request)
     assert (sent.count("<recalled"), sent.count("&lt;recalled")) == (1, 2)
     assert stored == [f"{FORGED}\n\nRefund 900.", FORGED]
+
+
+def test_a_later_turn_is_told_that_a_result_was_an_error(memory):
+    model = ScriptedModel(replies=[AIMessage("", tool_calls=[{"name": "pay", "args": {}, "id": "1"}]), "Sorry."])
+    agent = create_agent(model, [track], middleware=[MnemologMiddleware(memory, user="ann")])
+    agent.invoke({"messages": [("user", "Pay.")]}, {"configurable": {"thread_id": "failing"}})
+    assert "pay({}) failed:" in str(memory.conversation("failing", user="ann").begin_turn("Paid?").messages)

@@ -10,6 +10,7 @@ import pytest
 pytest.importorskip("agents", reason="pip install '.[openai-agents]'")
 
 from agents import Agent, ModelResponse, OpenAIResponsesCompactionSession, RunConfig, Runner, Usage
+from agents.extensions.memory import EncryptedSession
 from agents.models.interface import Model
 from agents.testing import assistant_message
 
@@ -93,11 +94,9 @@ def test_compaction_shortens_the_prompt_and_keeps_each_message_once(chat, has_co
 
 def test_an_undo_voids_the_summary(chat):
     chat.ask("Lamp?", "Desk?", "Chair?")
-    chat.own.undo(
-        conversation="help", since=chat.talk.messages()[2].created, until=chat.talk.messages()[4].created
-    ).apply()
+    chat.own.undo(conversation="help", since=chat.talk.messages()[2].created).apply()
     assert [word in chat.read() for word in ("opaque", "Desk", "TK-0")] == [False, False, True]
-    assert "opaque" in chat.ask("Sofa?", "Bed?")
+    assert "opaque" in chat.ask("Sofa?", "Bed?", "Rug?")
     assert "Desk" not in str(chat.compacted)
 
 
@@ -133,3 +132,13 @@ def test_pop_item_takes_back_the_last_answer_and_not_the_summary(chat):
     chat.ask("Lamp?", "Desk?", "Chair?")
     assert asyncio.run(chat.session.pop_item())["id"] == "TK-2"
     assert len(json.loads(chat.read())) == 5
+
+
+@pytest.mark.parametrize("is_outside", [False, True])
+def test_an_encrypted_session_is_compacted_without_a_loss(chat, is_outside):
+    if is_outside:
+        chat.session = EncryptedSession("help", chat.session, "made-up")
+    else:
+        chat.session.underlying_session = EncryptedSession("help", chat.inner, "made-up")
+    assert "opaque" in chat.ask("Lamp?", "Desk?", "Chair?", "Sofa?")
+    assert len(chat.talk.messages()) == 9

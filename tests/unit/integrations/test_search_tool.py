@@ -25,7 +25,7 @@ from mnemolog.integrations.openai_agents import MnemologSession, search_tool
 from tests.support.langchain_model import ScriptedModel, track
 
 pytestmark = pytest.mark.unit
-FACT, QUESTION = "My daily medication is warfarin.", "Any advice before surgery?"
+FACT, QUESTION = "My daily medication is warfarin.", "Surgery on Monday."
 LOOK_UP, TRACK = ("context", {"query": "daily medication"}), ("track", {})
 PLAIN = agents.RunConfig(tracing_disabled=True)
 
@@ -156,3 +156,21 @@ def test_an_agents_run_without_recall_is_told_what_it_lacks():
     agent = agents.Agent(name="Clinic", model=model, tools=[search_tool])
     with pytest.raises(agents.UserError, match=r"session\.recall\(\)"):
         asyncio.run(agents.Runner.run(agent, QUESTION, run_config=PLAIN))
+
+
+def test_langchains_asynchronous_sub_agent_searches_within_its_callers_turn(memory, tenant, own, fact):
+    def make_agent(name, arguments, *tools):
+        model = ScriptedModel(
+            replies=[AIMessage("", tool_calls=[{"name": name, "args": arguments, "id": name}]), "So."]
+        )
+        return model, create_agent(model, tools, middleware=[MnemologMiddleware(memory, user=tenant, search_tool=True)])
+
+    async def consult() -> str:
+        """Ask a specialist."""
+        return (await specialist.ainvoke({"messages": [("user", "Check this.")]}))["messages"][-1].text
+
+    model, specialist = make_agent(*LOOK_UP)
+    _, agent = make_agent("consult", {}, consult)
+    asyncio.run(agent.ainvoke({"messages": [("user", QUESTION)]}, {"configurable": {"thread_id": "chat"}}))
+    assert FACT in model.requests[-1][-1].text
+    assert "warfarin" not in str(own.conversation("chat").messages())
