@@ -19,6 +19,8 @@ from mnemolog.domain.values.ids import length_prefixed, parse_id, proposal_id, s
 _FINGERPRINT_BITS = 54
 _COUNTER_BITS = 8
 _TIME_BYTES = 6
+_VERSION_PLACE, _IMPORTED_VERSION = 14, "8"
+"""An imported undo's id is a UUID of version 8, and that of any other undo has version 5."""
 
 
 def get_fingerprint(identifier: str) -> int:
@@ -26,6 +28,11 @@ def get_fingerprint(identifier: str) -> int:
     is_own = parse_id(identifier) == identifier
     digits = identifier.replace("-", "") if is_own else hashlib.sha256(identifier.encode()).hexdigest()
     return int(digits, 16) % (1 << _FINGERPRINT_BITS)
+
+
+def is_imported_undo(undo_id: str) -> bool:
+    """Tell whether an undo came with an import. Releases up to 0.6.0 have not marked theirs."""
+    return undo_id.startswith(_IMPORTED_VERSION, _VERSION_PLACE)
 
 
 def _format_id(milliseconds: int, slot: int, counter: int, fingerprint: int) -> str:
@@ -97,6 +104,11 @@ class OwnerIds:
 
     def translate_undo(self, exported: str) -> str:
         """Return an undo id that is specific to this person, so that a reversal changes nobody else's data."""
+        undo_id = self.translate_undo_unmarked(exported)
+        return undo_id[:_VERSION_PLACE] + _IMPORTED_VERSION + undo_id[_VERSION_PLACE + 1 :]
+
+    def translate_undo_unmarked(self, exported: str) -> str:
+        """Return the id that releases up to 0.6.0 gave to an imported undo."""
         undo_id = proposal_id("imported undo", *self._person, exported)
         return mark_abandonment(undo_id) if is_abandonment(exported) else undo_id
 

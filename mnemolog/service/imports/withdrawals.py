@@ -1,0 +1,56 @@
+"""Decide which stored messages a newer export withdraws or reinstates.
+
+1. Each undo of the source changes a message once. So importing an earlier export again takes nothing back.
+2. What was withdrawn or reinstated at the destination stays so.
+3. A regeneration has erased the earlier answer at the source. An import erases nothing, so it withdraws that answer.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.importing import Withdrawal
+from mnemolog.domain.aggregates.undo import name_reversal
+from mnemolog.domain.export_format import ExportedMessage
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.values.times import from_text
+from mnemolog.service.imports.ids import OwnerIds, is_imported_undo
+from mnemolog.service.ports import Ports
+from mnemolog.service.turns.pairs import read_answers
+
+
+class WithdrawalFinder:
+    """Compares the messages of one part of an export with the stored ones."""
+
+    def __init__(self, ports: Ports, tenant: str) -> None:
+        self._ports = ports
+        self._tenant = tenant
+        self._changed_ids: dict[str, set[str]] = {}
+
+    async def find_change(self, exported: ExportedMessage, stored: MessageRow, ids: OwnerIds) -> Withdrawal | None:
+        """Return the withdrawal or reinstatement that a stored message lacks, if any."""
+        if exported.withdrawn == bool(stored.get("withdrawn")):
+            return None
+
+        source_undo = exported.undo or exported.group
+        last_undo = stored.get("undo") or ""
+        if exported.withdrawn:
+            names = source_undo, ids.translate_undo_unmarked(source_undo)
+            is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in names}
+        else:
+            is_allowed = exported.undo is not None and is_imported_undo(last_undo)
+
+        undo = ids.translate_undo(source_undo)
+        if not is_allowed or stored["id"] in await self._list_changed(undo):
+            return None
+        return Withdrawal(change="withdrawn" if exported.withdrawn else "reinstated", undo=undo)
+
+    async def find_replaced(self, answer: ExportedMessage, question: MessageRow) -> list[MessageRow]:
+        """Return the imported answers to a question that were said before its first answer in the export."""
+        rows = await read_answers(self._ports, self._tenant, question)
+        said_at = from_text(answer.created)
+        return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
+
+    async def _list_changed(self, undo: str) -> set[str]:
+        if undo not in self._changed_ids:
+            _, messages = await self._ports.provenance.find_undone(self._tenant, undo)
+            self._changed_ids[undo] = {row["id"] for row in messages}
+        return self._changed_ids[undo]

@@ -1,0 +1,75 @@
+"""A newer export brings reversals and regenerations. An older one takes nothing back, and local decisions stay."""
+
+import uuid
+
+import pytest
+
+from mnemolog import Memory
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing") as memory:
+        yield memory
+
+
+@pytest.fixture
+def source(memory):
+    return memory.for_user(uuid.uuid4())
+
+
+@pytest.fixture
+def copy(memory):
+    return memory.for_user(uuid.uuid4())
+
+
+def bring(export, copy):
+    """Import an export, and return what a model would read of the chat."""
+    assert not copy.import_person(export, user=copy.user).problems
+    return [message.text for message in copy.conversation("shop").messages(withdrawn=False)]
+
+
+def test_each_undo_and_reversal_arrives_once(source, copy):
+    source.conversation("shop").add("user", "Hello!")
+    exports = [source.export()]
+    selection = {"conversation": "shop"}
+    for expected in ([], ["Hello!"]) * 2:
+        selection = {"of": source.undo(**selection).apply().id}
+        exports.append(source.export())
+        for export in reversed(exports):
+            assert bring(export, copy) == expected
+
+
+def test_an_edit_that_was_taken_back_arrives(source, copy):
+    chat = source.conversation("shop")
+    typo = chat.add("user", "One.")
+    edit = chat.begin_turn("Two.", edits=typo.id).question
+    assert bring(source.export(), copy) == ["Two."]
+
+    source.undo(conversation="shop", since=edit.created).apply()
+    assert bring(source.export(), copy) == ["One."]
+
+
+def test_a_reversal_at_the_source_leaves_a_local_undo_alone(source, copy):
+    source.conversation("shop").add("user", "Hello!")
+    bring(source.export(), copy)
+    copy.undo(conversation="shop").apply()
+
+    source.undo(of=source.undo(conversation="shop").apply().id).apply()
+    assert bring(source.export(), copy) == []
+
+
+@pytest.mark.parametrize("part_bytes", [1, 1_000_000])
+def test_a_regenerated_answer_replaces_the_imported_one(source, copy, monkeypatch, part_bytes):
+    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    chat = source.conversation("shop")
+    answer = chat.begin_turn("When?").finish("At seven.")
+    chat.begin_turn("Where?").finish("Here.")
+    older = source.export()
+    bring(older, copy)
+
+    chat.regenerate(answer.id).finish("At nine.")
+    for export in (source.export(), older):
+        assert bring(export, copy) == ["When?", "At nine.", "Where?", "Here."]
