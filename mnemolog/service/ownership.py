@@ -23,6 +23,10 @@ def normalize_id(identifier: str, noun: str) -> str:
 
 async def send_deletion(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
     """Send a delete command. A retry with the same idempotency key succeeds, although the entity is gone."""
+    if kind == "memory" and ctx.principal.user is None:  # A person cannot delete shared memories anyway.
+        user = await ports.queries.user_of(ctx.tenant, kind, identifier)
+        await ports.people.holds.protect_evidence(ctx.tenant, user, ids={identifier})
+
     if ctx.principal.user is None or await ports.queries.user_of(ctx.tenant, kind, identifier) is not None:
         await ports.bus.send(ctx, command, kind)
         return

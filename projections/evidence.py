@@ -1,0 +1,53 @@
+"""Find the shared memories that a legal hold keeps, because a held person's answers or calls were given them.
+
+Such a memory is in another slot than the hold and the answer, so no sequencer can know. Retention and the use cases
+that erase ask here first. The cost grows with the held people's messages, not with those of a rule's other readers.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import NamedTuple
+
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.values.ids import partition_of, slot_in
+from mnemolog.projections.person_records import RecordFinder
+from mnemolog.projections.views import keys
+
+_ROWS_AT_ONCE = 500
+
+
+class Evidence(NamedTuple):
+    """A shared memory, when it was stored (µs), and the people whose holds keep it."""
+
+    id: str
+    agent: str
+    created: int
+    holders: set[str]
+
+
+async def find_evidence(store: Store, partitions: int, tenant: str) -> list[Evidence]:
+    """Return all of a tenant's shared memories that are kept for a hold, current or retired."""
+    finder = RecordFinder(store, partitions)
+    notes = finder.scan_new(keys.index("persons", tenant), {})
+    held_users = {note["user"] async for note in notes if note["what"] == "hold"}
+
+    holders: dict[str, set[str]] = defaultdict(set)
+    for user in held_users:
+        async for message in finder.scan_new(keys.by_invoker("messages", tenant, user), {}):
+            for given in message.get("given") or ():
+                holders[given["id"]].add(user)
+
+    keys_by_partition = defaultdict(list)
+    for identifier in holders:
+        keys_by_partition[partition_of(slot_in(identifier), partitions)].append(keys.memory(tenant, identifier))
+
+    rows = [
+        row
+        for partition, row_keys in keys_by_partition.items()
+        for start in range(0, len(row_keys), _ROWS_AT_ONCE)
+        for row in await store.rows(partition, row_keys[start : start + _ROWS_AT_ONCE])
+        if row and row.get("invoker") == SHARED
+    ]
+    return [Evidence(row["id"], row["agent"], row["created"], holders[row["id"]]) for row in rows]
