@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
-from mnemolog.domain.aggregates.state import Acceptance, Delta, EventToken, Owned, Slot, Stream, Written
+from mnemolog.domain.aggregates.state import Acceptances, Delta, EventToken, Owned, Slot, Stream, Written
 from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
@@ -82,11 +82,7 @@ class Snapshot(Protocol):
         """Return the time and token count of an event, or None."""
         ...
 
-    def acceptance(self, slot: int, command: str) -> Acceptance | None:
-        """Return the acceptance of a command, or None."""
-        ...
-
-    def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptance]:
+    def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptances]:
         """Return the existing acceptances of these commands, each given with its slot."""
         ...
 
@@ -142,15 +138,15 @@ class State:
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
-        self._new_ordinals: dict[int, dict[str, int]] = {}
-        """The ordinals of the unsaved acceptances, by slot and command."""
+        self._new_ordinals: dict[int, set[int]] = {}
+        """The ordinals of the unsaved acceptances, by slot."""
 
         self._erased_up_to: dict[object, int] = {}
         self._accepted: dict[int, int] = {}
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
         """By slot and size: the ordinal at which the window starts and its newest one, as last counted."""
 
-        self._prefetched_acceptances: dict[tuple[int, str], Acceptance | None] = {}
+        self._prefetched_acceptances: dict[tuple[int, str], Acceptances] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
 
@@ -161,7 +157,7 @@ class State:
         `erased` maps the streams whose facts the commands erase to their slots: these facts are loaded, with the
         acceptances that they came from. Later changes (`apply`) take precedence over prefetched rows.
         """
-        self._prefetched_acceptances = {**dict.fromkeys(commands), **self._snapshot.acceptances(commands)}
+        self._prefetched_acceptances = {**dict.fromkeys(commands, ()), **self._snapshot.acceptances(commands)}
         self._prefetched_facts = {}
         if not erased:
             return
@@ -176,7 +172,7 @@ class State:
             (erased[name], row.command) for name, written in self._prefetched_facts.items() for row in written
         ]
         self._prefetched_acceptances |= {
-            **dict.fromkeys(source_commands),
+            **dict.fromkeys(source_commands, ()),
             **self._snapshot.acceptances(source_commands),
         }
 
@@ -232,17 +228,14 @@ class State:
         key = (stream, sequence)
         return self._new.tokens[key] if key in self._new.tokens else self._snapshot.token(stream, sequence)
 
-    def acceptance(self, slot: int, command: str) -> Acceptance | None:
-        """Return the acceptance of a command, or None. One that has left the window may still be found."""
+    def list_acceptances(self, slot: int, command: str) -> Acceptances:
+        """Return the acceptances of a command id. Those that have left the window may still be among them."""
         key = (slot, command)
-        unsaved = self._new.acceptances.get(key)
-        if unsaved is not None:
-            return unsaved
-        return (
-            self._prefetched_acceptances[key]
-            if key in self._prefetched_acceptances
-            else self._snapshot.acceptance(slot, command)
-        )
+        if key in self._new.acceptances:
+            return self._new.acceptances[key]
+        if key in self._prefetched_acceptances:
+            return self._prefetched_acceptances[key]
+        return self._snapshot.acceptances([key]).get(key, ())
 
     def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
@@ -261,10 +254,8 @@ class State:
 
     def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
         """Return the ordinals of the newest acceptances of a slot, newest first."""
-        fresh = self._new_ordinals.get(slot, {})
-        saved = self._snapshot.newest(slot, size + len(fresh))
-        clean = (ordinal for ordinal, command in saved if command not in fresh)
-        return sorted((*fresh.values(), *clean), reverse=True)[:size]
+        saved = {ordinal for ordinal, _ in self._snapshot.newest(slot, size)}
+        return sorted(saved.union(self._new_ordinals.get(slot, ())), reverse=True)[:size]
 
     def list_facts(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
         """Return the first facts of a stream that are not erased; with `subject`, only those of one entry."""
@@ -368,9 +359,9 @@ class State:
         new.erasing.update(delta.erasing)
         new.owned.update(delta.owned)
 
-        for (slot, command), acceptance in delta.acceptances.items():
-            self._new_ordinals.setdefault(slot, {})[command] = acceptance.ordinal
-            self._accepted[slot] = max(acceptance.ordinal, self._accepted.get(slot, -1))
+        for (slot, _), acceptances in delta.acceptances.items():
+            self._new_ordinals.setdefault(slot, set()).update(acceptance.ordinal for acceptance in acceptances)
+            self._accepted[slot] = max(acceptances[0].ordinal, self._accepted.get(slot, -1))
 
         for (stream, version), written in delta.written.items():
             self._new_written.setdefault(stream, {})[version] = written

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.aggregates.state import Acceptance, Delta, EventToken, Owned, Slot, Stream, Written
+from mnemolog.domain.aggregates.state import Acceptances, Delta, EventToken, Owned, Slot, Stream, Written
 from mnemolog.domain.values.records import START, Position
 from mnemolog.workers.sequencer.state import LoadedStream, empty_delta
 
@@ -71,11 +71,7 @@ class MemorySnapshot:
         """Return the time and token count of an event, or None."""
         return self._all.tokens.get((stream, sequence))
 
-    def acceptance(self, slot: int, command: str) -> Acceptance | None:
-        """Return the acceptance of a command, or None."""
-        return self._all.acceptances.get((slot, command))
-
-    def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptance]:
+    def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptances]:
         """Return the existing acceptances of these commands, each given with its slot."""
         return {at: self._all.acceptances[at] for at in commands if at in self._all.acceptances}
 
@@ -90,7 +86,12 @@ class MemorySnapshot:
 
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
         """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
-        rows = ((a.ordinal, command) for (where, command), a in self._all.acceptances.items() if where == slot)
+        rows = (
+            (a.ordinal, command)
+            for (where, command), known in self._all.acceptances.items()
+            if where == slot
+            for a in known
+        )
         return sorted(rows, reverse=True)[:size]
 
     def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:

@@ -14,7 +14,7 @@ from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot, is_outdated
-from mnemolog.workers.sequencer.state import INCOMPLETE
+from mnemolog.workers.sequencer.state import INCOMPLETE, empty_delta
 from tests.support.doubles.log import MemoryLog
 from tests.support.given import NOON
 from tests.support.sample_commands import add_message, delete_message
@@ -45,6 +45,8 @@ class Partition:
 
     def save_as_released(self):
         self.loop.save()
+        self.database.execute("DROP INDEX state_window_command")
+        self.database.execute("CREATE UNIQUE INDEX state_window_command ON state_window (slot, command)")
         self.database.execute("DELETE FROM state_keys WHERE value LIKE 'undo %'")
         self.database.execute("UPDATE state_meta SET value = ? WHERE name = 'fingerprint'", [RELEASED_PROVENANCE])
 
@@ -98,3 +100,20 @@ def test_a_snapshot_without_withdrawn_messages_needs_no_facts(partition):
         assert await partition.loop.start() == 0
 
     asyncio.run(story())
+
+
+def test_a_migrated_window_keeps_its_commands_and_takes_their_ids_again(partition):
+    async def story():
+        await partition.loop.start()
+        await partition.decide(add_message())
+        partition.save_as_released()
+
+    asyncio.run(story())
+    snapshot = SqliteSnapshot(partition.database, Rules())
+    key = slot_of_command("acme", "", add_message()), "c0"
+    (first,) = snapshot.acceptances([key])[key]
+
+    delta = empty_delta()
+    delta.acceptances[key] = first._replace(ordinal=1), first
+    snapshot.save(delta, *snapshot.start()[1:])
+    assert snapshot.acceptances([key]) == delta.acceptances
