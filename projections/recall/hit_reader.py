@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import cast
 
-from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.speech import extract_speech, needs_reply
@@ -19,7 +18,7 @@ from mnemolog.projections.recall.message_index import MessageIndex
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.views import keys
-from mnemolog.projections.views.erasures import erased_owners
+from mnemolog.projections.views.erasures import read_visible
 from mnemolog.projections.words.long_texts import process_rows
 
 Rows = dict[int, MessageRow | None]
@@ -40,20 +39,29 @@ class HitReader:
         self._ranked_count = len(table)
         self._where = where
         self._rows: Rows = {}
+        self._expected: Sequence[int] = ()
         self.places: dict[str, int] = {}
         """The position of each message that was read, by its id."""
 
+    def expect(self, places: Sequence[int]) -> None:
+        """Read these messages along with the next ones that are needed, which saves a round trip."""
+        self._expected = places
+
     async def read(self, places: Sequence[int]) -> Rows:
         """Return the rows of these messages, and None for any others that have turned out to be withdrawn."""
-        unread = [place for place in places if place not in self._rows]
+        unread = [place for place in dict.fromkeys([*places, *self._expected]) if place not in self._rows]
         new_rows = await self._read_new(unread) if unread else {}
         self._rows |= new_rows
-        return new_rows | {place: self._rows[place] for place in places}
+
+        unasked = set(unread).difference(places)
+        return {place: self._rows[place] for place in (*new_rows, *places) if place not in unasked}
 
     async def _read_new(self, places: Sequence[int]) -> Rows:
         table = self._table
         self.places.update((table.ids[place], place) for place in places)
-        rows = await self._read_visible([table.ids[place] for place in places])
+        tenant = self._index.scope.tenant
+        row_keys = [keys.message(tenant, table.ids[place]) for place in places]
+        rows = await read_visible(self._store, self._partition, tenant, row_keys)
         withdrawn = await self._withdrawals.note_rows(filter(None, rows))
         rows = await self._hide_unspoken(rows)
 
@@ -63,13 +71,6 @@ class HitReader:
             is_hidden = row and needs_reply(row) and not is_continued(table, place)
             shown[place] = None if is_hidden else hit
         return shown
-
-    async def _read_visible(self, ids: Sequence[str]) -> list[Row | None]:
-        """Return the rows of messages; None for those that are erased."""
-        tenant = self._index.scope.tenant
-        erased_below = await erased_owners(self._store, [self._partition], tenant)
-        rows = await self._store.rows(self._partition, [keys.message(tenant, identifier) for identifier in ids])
-        return [row if row is not None and is_visible(row, erased_below) else None for row in rows]
 
     async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
         """Return the rows, with None for each message that is still pending, and each step that an edit has left."""
