@@ -9,7 +9,7 @@ from typing import Any
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
 
 from mnemolog.domain.look_alikes import restore_blocks
-from mnemolog.domain.model_apis.outcomes import read_result
+from mnemolog.domain.model_apis.outcomes import FAILURE, read_result
 from mnemolog.domain.model_apis.results import format_result
 from mnemolog.domain.refs import REF
 from mnemolog.integrations._matching import match_texts
@@ -57,6 +57,8 @@ def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]
     for step in steps:
         if step.id and (version := versions.get(_get_step_key(step))):
             entries.append(_describe(step if is_note(step) else version) | {"metadata": {REF: make_ref(step.id)}})
+            if isinstance(step, ToolMessage) and step.status == "error":
+                entries[-1]["metadata"][FAILURE] = "failed"
             if isinstance(version, AIMessage):
                 entries[-1]["tool_calls"] = [
                     describe_call(call["id"], call["name"], call["args"]) for call in version.tool_calls
@@ -91,8 +93,7 @@ def _hide(message: AnyMessage) -> AnyMessage:
 def _describe(message: BaseMessage) -> dict[str, Any]:
     if isinstance(message, ToolMessage):
         result = restore_blocks(read_result({"content": message.content}))
-        failure = {"status": "error"} if message.status == "error" else {}
-        return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id, **failure}
+        return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}
 
     text = fit_text(str(message.text), None)
     return (

@@ -6,7 +6,7 @@ import { generateText, jsonSchema, type ModelMessage, stepCountIs, streamText, t
 import { type TurnOptions, withMemory } from "./ai_sdk_memory.mjs";
 
 type Scripted = { text?: string; call?: [string, string]; reason?: string | null; meanwhile?: () => Promise<unknown> };
-const FACT = "My daily medication is warfarin.";
+const FACT = "The daily medication is warfarin.";
 const SPRING = "/conversations/spring%2F2026";
 const LOOK_UP: Scripted = { call: ["context", '{"query": "daily medication"}'] };
 const REFUND: Scripted = { text: "One moment.", call: ["refund", '{"order": 7}'] };

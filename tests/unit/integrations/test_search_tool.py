@@ -25,7 +25,7 @@ from mnemolog.integrations.openai_agents import MnemologSession, search_tool
 from tests.support.langchain_model import ScriptedModel, track
 
 pytestmark = pytest.mark.unit
-FACT, QUESTION = "My daily medication is warfarin.", "Surgery on Monday."
+FACT, QUESTION = "The daily medication is warfarin.", "Surgery on Monday."
 LOOK_UP, TRACK = ("context", {"query": "daily medication"}), ("track", {})
 PLAIN = agents.RunConfig(tracing_disabled=True)
 
@@ -95,7 +95,7 @@ class StreamedAgentsChat(AgentsChat):
 @pytest.fixture(scope="module")
 def memory():
     with Memory(":memory:", model="hashing") as opened:
-        opened.conversation("spring", user="bob").add("user", "My daily medication is insulin.")
+        opened.conversation("spring", user="bob").add("user", "The daily medication is insulin.")
         yield opened
 
 
