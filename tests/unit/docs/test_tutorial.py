@@ -13,7 +13,7 @@ from tests.support.examples import matches, read_programs, run_program
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
-ANSWERS = ["What a lovely name!", "Mia.", "Mildly, but it has peanuts.", "I don't know."]
+ANSWERS = ["What a lovely name!", "Mia.", "How about an apple?", "I don't know."]
 
 
 def read_vectors(folder):
@@ -45,6 +45,6 @@ def test_the_chat_remembers_and_forgetting_leaves_no_vector(tmp_path, monkeypatc
             printed = capsys.readouterr().out
             assert matches(shown, printed), printed
 
-    assert ["called Mia" in str(body["messages"]) for _, body in model.asked] == [True, True, False, False]
+    assert ["called Mia" in str(body["messages"]) for _, body in model.asked] == [True, True, True, False]
     assert vectors
     assert not find_files(tmp_path, b"called Mia", *vectors)
