@@ -43,7 +43,7 @@ def describe_value(value: object) -> str:
 
 
 def _unpack_container(value: Any) -> Any:
-    kind = type(value)
+    kind: Any = type(value)
     if hasattr(kind, "iterrows"):
         return _read_frame(value)
     if hasattr(kind, "reset_index") and not value.index.is_unique:  # A dict would lose values of this series.

@@ -2,6 +2,8 @@
 
 The record is a note in the call's turn. It has no name and no id of the call, since either may be what is erased.
 It is stored before the erasure, and counts only once the call or the result is gone. So a crash between them is safe.
+
+A session of the OpenAI Agents SDK builds its prompt from the listed messages, so there the record has a text.
 """
 
 from __future__ import annotations
@@ -11,15 +13,17 @@ from collections.abc import Container, Iterator, Sequence
 from functools import partial
 
 from mnemolog.domain.aggregates.message import AddMessages, Conversation, NewMessage
-from mnemolog.domain.bookkeeping import ERASED_STEP
+from mnemolog.domain.bookkeeping import ERASED_STEP, is_sdk_item
+from mnemolog.domain.call_blocks import BLOCK_END, BLOCK_START, format_erased_outcome
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
 from mnemolog.domain.result_messages import separate_results
 from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import find_failure, is_step, pair_steps, read_finished
+from mnemolog.domain.steps import find_failure, is_step, pair_steps, read_erased_step, read_finished
 from mnemolog.domain.transcript import split_turns
 from mnemolog.projections.words.long_texts import process_rows
 from mnemolog.service.context import Context
 from mnemolog.service.corrections.readers import make_filter
+from mnemolog.service.models import parse_metadata
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
 
@@ -69,7 +73,23 @@ def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Itera
     for reply, _, result in pair_steps(turn):
         place = counts[reply["id"]]
         counts[reply["id"]] += 1
-        if (result or reply)["id"] in erased_ids:
-            outcome = (find_failure(result) or "returned") if result else "unknown"
-            mark = {"reply": reply["id"], "place": place, "outcome": outcome}
-            yield NewMessage(role="TOOL", content=NO_WORDS, metadata={ERASED_STEP: mark}, question=turn[0]["id"])
+
+        earlier_note = read_erased_step(result) if result else None
+        leaves_session = reply["id"] in erased_ids and is_sdk_item(parse_metadata(reply["metadata"]))
+        if (result or reply)["id"] not in erased_ids and not (earlier_note and leaves_session):
+            continue
+
+        outcome = earlier_note.outcome if earlier_note else _name_outcome(result)
+        line = f"{BLOCK_START}a tool {format_erased_outcome(outcome)}{BLOCK_END}"
+        yield NewMessage(
+            role="TOOL",
+            content=line if leaves_session else NO_WORDS,
+            metadata={ERASED_STEP: {"reply": reply["id"], "place": place, "outcome": outcome}},
+            question=turn[0]["id"],
+        )
+
+
+def _name_outcome(result: MessageRow | None) -> str:
+    if result is None:
+        return "unknown"
+    return find_failure(result) or "returned"

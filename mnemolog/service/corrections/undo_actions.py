@@ -73,6 +73,8 @@ def _describe_calls(row: MessageRow) -> list[UndoAction]:
             calls += [(str(call_id), None, "") for call_id in call_ids]
         case {"call": str(call_id)}:
             calls.append((call_id, None, ""))
+        case _:
+            pass
     if not calls:
         return []
 

@@ -1,5 +1,6 @@
 """What a tool has returned is stored whole, is reached by undos and erasures, and leaves a record when it goes."""
 
+import asyncio
 import itertools
 import json
 import sqlite3
@@ -71,6 +72,20 @@ def test_an_erasure_that_is_retried_after_a_crash_leaves_one_record(ann, talk, m
 
     ann.plan_erasure(containing=CARD).apply()
     assert str(talk.begin_turn("And now?").messages).count("a tool has run") == 1
+
+
+@pytest.mark.parametrize("texts", [[CARD], ["Charged", CARD]], ids=["together", "one by one"])
+def test_a_session_of_the_agents_sdk_keeps_the_record_of_an_erased_call(memory, ann, tenant, texts):
+    adapter = pytest.importorskip("mnemolog.integrations.openai_agents", exc_type=ImportError)
+    session = adapter.MnemologSession("shop", user=tenant, memory=memory)
+    call = {"type": "function_call", "call_id": "c1", "name": "pay", "arguments": json.dumps({"card": CARD})}
+    result = {"type": "function_call_output", "call_id": "c1", "output": f"Charged {CARD}."}
+    asyncio.run(session.add_items([{"role": "user", "content": "Pay my bill."}, call, result]))
+
+    for text in texts:
+        ann.plan_erasure(containing=text).apply()
+    items = str(asyncio.run(session.get_items()))
+    assert (items.count("a tool has run"), CARD in items) == (1, False)
 
 
 def test_a_turn_that_is_erased_with_its_question_leaves_nothing(ann, talk):
