@@ -52,6 +52,15 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
     return conversations[::-1][:limit]
 
 
+async def count_erased_after(selection: OwnedRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
+    """Return how many messages were erased after one of the selected owner's, given the `later` ones that remain."""
+    # An erasure notes the next number. If a message has come since, the row is dated, and that message tells it.
+    undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
+    next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
+    next_numbers += [row["number"] + 1 for row in (message, *later)]
+    return max(next_numbers) - message["number"] - 1 - len(later)
+
+
 async def _read_conversation(selection: OwnedRows, row: Row) -> ConversationSpan | None:
     owner = row["agent"], row["invoker"]
     partition = partition_of(slot_of(selection.tenant, *owner), selection.partitions)

@@ -1,4 +1,4 @@
-"""What recall knows of a shared memory that was imported from a page of a handbook."""
+"""What recall knows of a memory that was imported from a page of a handbook, or from a file of notes."""
 
 from __future__ import annotations
 
@@ -7,11 +7,15 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
+from mnemolog.domain.notes import LABEL_COLUMNS, name_subject
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import RankedMemory
 from mnemolog.projections.recall.weights import WEIGHTS
 
 _MOST_HEADING_CHARACTERS = 300
+_MOST_NAME_CHARACTERS = 80
+_NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
+"""A word of a file's name, without the signs by which it could pass for another part of a context."""
 _STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
 """Two numbered items, of which the first may follow the headings."""
 _LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
@@ -23,11 +27,24 @@ _LEAST_STEPS_SHARE = 0.8
 
 def find_headings(row: MemoryRow) -> str:
     """Return the headings with which a memory's text begins, such as "Travel / Hotels: ", or ""."""
-    section = _read_metadata(row).get("section")
+    metadata = _read_metadata(row)
+    section = next(filter(None, map(metadata.get, (*reversed(LABEL_COLUMNS), "section"))), None)
     if not isinstance(section, str):
         return ""
     before, heading, _ = row["content"][:_MOST_HEADING_CHARACTERS].partition(f"{section}: ")
     return before + heading if heading else ""
+
+
+def name_note(row: MemoryRow) -> str:
+    """Return the label of a person's imported note, such as `in note "Mia"`, or "" if its file's name adds nothing."""
+    metadata = _read_metadata(row) if (row.get("key") or "").startswith("notes/") else {}
+    source = metadata.get("source")
+    if "origin" not in metadata or not isinstance(source, str):
+        return ""
+
+    name = " ".join(_NAME_WORD.findall(name_subject(source)[:_MOST_NAME_CHARACTERS]))
+    is_repeated = row["content"].casefold().startswith((f"{name.casefold()}: ", f"{name.casefold()} / "))
+    return f'in note "{name}"' if name and not is_repeated else ""
 
 
 def prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:

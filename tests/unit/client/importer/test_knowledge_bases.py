@@ -1,5 +1,6 @@
 """A knowledge base arrives as its readers see it, or the import says what is missing."""
 
+import json
 import shutil
 from dataclasses import replace
 
@@ -207,3 +208,33 @@ def test_pins_corrections_and_retirements_hold_for_the_new_forms_of_an_earlier_r
     assert list_texts(memory, pinned=True) == [f"Germany / Leave: {RULE}"]
     again = bring(memory, tmp_path, {})
     assert (again.new_memories, again.retired, again.kept) == (0, 0, 2)
+
+
+def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
+    notes = {"Mia.md": "Allergic to peanuts", "MEMORY.md": "Likes peanuts", "Tom.mdx": "<Box>Sells peanuts</Box>"}
+    bring(memory, tmp_path, notes, user="ann")
+    assert list_texts(memory, "ann") == ["Allergic to peanuts", "Likes peanuts", "Sells peanuts"]
+
+    text = memory.context("peanuts", user="ann", threshold=0).text
+    assert '] memory in note "Mia": Allergic to peanuts' in text
+    assert "] memory: Likes peanuts" in text
+
+
+@pytest.mark.parametrize("renamed", ["never", "before", "after"])
+def test_messages_that_were_erased_from_the_end_of_a_chat_stay_out(memory, tmp_path, renamed):
+    lines = ["Hello.", "Hi.", "It is plum-88.", "Never share plum-88.", "And the printer?"]
+    rows = [{"conversation_id": "a", "role": "user", "content": line} for line in lines]
+    bring(memory, tmp_path, {"chat.json": json.dumps(rows[:4])}, user="ann")
+    chat = memory.conversation(memory.conversations(user="ann")[0].name, user="ann")
+    export = memory.export(user="ann")
+
+    if renamed == "before":
+        chat.rename("Router")
+    memory.plan_erasure(user="ann", containing="plum-88").apply()
+    if renamed == "after":
+        chat.rename("Router")
+
+    assert memory.import_person(export).messages == 0
+    for count in (4, 5, 5):
+        bring(memory, tmp_path, {"chat.json": json.dumps(rows[:count])}, user="ann")
+        assert [message.text for message in chat.messages()] == lines[:2] + lines[4:count]
