@@ -67,6 +67,7 @@ class _Rewriter:
         self._text = text
         self._is_mdx = is_mdx
         self._closed_names = set(_CLOSED_NAME.findall(text))
+        self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[_Container] = []
         self._margins_after_tags: dict[int, str] = {}
         self._failures = 0
@@ -115,10 +116,14 @@ class _Rewriter:
             return None
 
         kind, title = directive.groups()
-        if title.endswith(":::"):
-            return f"{kind.capitalize()}: {title.rstrip(': ')}", directive.end()
-        if title.startswith("."):  # `::: package.module` of mkdocstrings is never closed.
-            return "", directive.end()
+        if kind.endswith("-end"):  # `::: zone-end` of DocFX
+            return self._close(sign, directive.end()) or ("", directive.end())
+        if title.endswith(":::") or title.startswith("."):  # on one line, or `::: package.module` of mkdocstrings
+            text = title.rstrip(": ")
+            is_prose = text and not text.startswith(".") and '="' not in text
+            return f"{kind.capitalize()}: {text}" if is_prose else "", directive.end()
+        if match[0] in {"::", "///"} and match[0] not in self._bare_lines:  # It has no content, as `::video[Tour]`.
+            return None
 
         default = tags.find_label(kind, dict(tags.list_attributes(title)))
         if title.endswith("}"):

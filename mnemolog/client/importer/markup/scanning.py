@@ -14,7 +14,8 @@ _CODE = re.compile(
     re.MULTILINE,
 )
 """The start of a fence, of Jekyll's or Hugo's `highlight` or of a code span, or an escaped character."""
-_FENCE_END = re.compile(r"^[ \t>]*+(`{3,}+|~{3,}+)$", re.MULTILINE)
+_FENCE_END = re.compile(r"^[ \t>]*+(`{3,}+|~{3,}+)$|\n\n(?=[^\s`~])", re.MULTILINE)
+"""A closing fence, or the end of the list or quote in which a fence was left open."""
 _HIGHLIGHT_END = re.compile(r"\{% ?endhighlight ?%\}|\{\{< ?/ ?highlight ?>\}\}|\Z")
 _SPAN_END = re.compile(r"`++|\n[ \t>]*+(?:\n|[-*+|#] |\d{1,9}\. |<!--|```)")
 """Backticks, or the start of the next block, which no code span reaches."""
@@ -80,8 +81,12 @@ def _read_code(start: re.Match[str]) -> Edit | None:
 
 def _find_fence_end(start: re.Match[str]) -> tuple[int, int]:
     """Return the span of the closing fence. One that is indented four spaces further is part of the code."""
-    deepest = start.start("fence") - start.start() + 3
+    indent = start.start("fence") - start.start()
+    is_nested = indent > 1 and start.string.startswith(("\n  ", "\n>"), start.end())
     for closing in _FENCE_END.finditer(start.string, start.end()):
-        if closing[1].startswith(start["fence"]) and closing.start(1) - closing.start() <= deepest:
+        fence = closing[1]
+        if fence and fence.startswith(start["fence"]) and len(closing[0]) - len(fence) < indent + 4:
             return closing.span()
+        if not fence and is_nested:
+            return closing.start(), closing.start()
     return len(start.string), len(start.string)

@@ -69,6 +69,8 @@ def test_a_label_holds_until_its_container_closes(container, is_mdx):
     ("page", "units"),
     [
         ('Send:\n\n=== "UK"\n    - a\n\n=== "US"\n    - b', ["UK: Send:\n- a", "US: Send:\n- b"]),
+        ("::video[Tour]\n\n::: zone UK\nIn.\n::: zone-end\nOut.", ["::video[Tour]", "UK: In.", "Out."]),
+        ("- a\n  ```\n  b\n\nTen. <!-- 35 -->", ["- a\n```\nb\n```", "Ten."]),
         ("1. a\n\n:::danger\nHot.\n:::\n\n2. b", ["1. a\nDanger: Hot.\n2. b"]),
         ("- a\n  :::tip UK\n  b\n  :::\n- c\n\nEnd.", ["- a\nUK:\nb\n- c", "End."]),
         ("## A\n:::tip UK\n## B\nIn.\n:::\nOut.", ["B / UK: In.", "A: Out."]),
