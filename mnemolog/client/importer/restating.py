@@ -45,6 +45,7 @@ class Restatements:
         self._units = units
         self._pages = {page.origin: page for page in units}
         self._page_words: dict[Page, str] = {}
+        self._hidden_words: dict[Page, str] = {}
 
         self._stored_keys = set()
         self._old_words: defaultdict[object, set[str]] = defaultdict(set)
@@ -79,6 +80,15 @@ class Restatements:
         text = entry.text.removeprefix(name_subject(str(entry.metadata.get("source")))).lstrip(" /:")
         keys = [key for key in self._by_unnamed_text.get(_fold(text), ()) if key not in self._stored_keys]
         return Restatement(keys) if keys else None
+
+    def select_hidden(self, entry: Entry, lost_text: str) -> str:
+        """Return those lost lines of a restated note that stand in comments. The others were markup or a file's name."""
+        page = self._pages.get(entry.metadata[ORIGIN])
+        if page is None:
+            return ""
+        if page not in self._hidden_words:
+            self._hidden_words[page] = "\n".join(map(_join_words, VisibleText("\n".join(page.lines)).comments))
+        return "\n".join(line for line in lost_text.splitlines() if _join_words(line) in self._hidden_words[page])
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
         """Return the new forms of a note in which an earlier reader has left markup, if its page still has it."""

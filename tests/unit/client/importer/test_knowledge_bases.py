@@ -240,3 +240,21 @@ def test_messages_that_were_erased_from_the_end_of_a_chat_stay_out(memory, tmp_p
     for count in (4, 5, 5):
         bring(memory, tmp_path, {"chat.json": json.dumps(rows[:count])}, user="ann")
         assert [message.text for message in chat.messages()] == lines[:2] + lines[4:count]
+
+
+def test_a_new_form_outdates_only_the_answers_that_repeat_a_comment(memory, tmp_path):
+    def answer(text):
+        given = [{"id": entry.id, "version": entry.version} for entry in memory.list(user=SHARED)]
+        memory.conversation(text, user="ann").add("assistant", text, given=given)
+
+    share_as_released(memory, tmp_path / "Germany.md", [f"{RULE} <!-- Or 35 days. -->", "![30 days](calendar.png)"])
+    answer("It is 30 days.")
+    answer("It is 35 days.")
+    assert bring(memory, tmp_path, {}).retired == 2
+
+    answer("In Germany, you get 30 days.")
+    (tmp_path / "Germany.md").rename(tmp_path / "Deutschland.md")
+    assert bring(memory, tmp_path, {}).retired == 1
+
+    items = memory.context("How many days?", user="ann", include=["messages"], threshold=0).items
+    assert (len(items), [item.text for item in items if item.outdated]) == (3, ["It is 35 days."])
