@@ -82,13 +82,19 @@ class Restatements:
         return Restatement(keys) if keys else None
 
     def select_hidden(self, entry: Entry, lost_text: str) -> str:
-        """Return those lost lines of a restated note that stand in comments. The others were markup or a file's name."""
+        """Return the lost words that only a restated note's comments had. The rest was markup or a file's name."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if page is None:
             return ""
         if page not in self._hidden_words:
             self._hidden_words[page] = "\n".join(map(_join_words, VisibleText("\n".join(page.lines)).comments))
-        return "\n".join(line for line in lost_text.splitlines() if _join_words(line) in self._hidden_words[page])
+
+        hidden_lines = [line for line in lost_text.splitlines() if _join_words(line) in self._hidden_words[page]]
+        shown_text = entry.text
+        for line in hidden_lines:
+            shown_text = shown_text.replace(line, " ")
+        shown_words = set(_WORD.findall(shown_text))
+        return _WORD.sub(lambda word: "" if word[0] in shown_words else word[0], "\n".join(hidden_lines))
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
         """Return the new forms of a note in which an earlier reader has left markup, if its page still has it."""
