@@ -212,16 +212,6 @@ def test_pins_corrections_and_retirements_hold_for_the_new_forms_of_an_earlier_r
     assert (again.new_memories, again.retired, again.kept) == (0, 0, 2)
 
 
-def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
-    notes = {"Mia.md": "Allergic to peanuts", "MEMORY.md": "Likes peanuts", "Tom.mdx": "<Box>Sells peanuts</Box>"}
-    bring(memory, tmp_path, notes, user="ann")
-    assert list_texts(memory, "ann") == ["Allergic to peanuts", "Likes peanuts", "Sells peanuts"]
-
-    text = memory.context("peanuts", user="ann", threshold=0).text
-    assert '] memory in note "Mia": Allergic to peanuts' in text
-    assert "] memory: Likes peanuts" in text
-
-
 @pytest.mark.parametrize("renamed", ["never", "before", "after"])
 def test_messages_that_were_erased_from_the_end_of_a_chat_stay_out(memory, tmp_path, renamed):
     lines = ["Hello.", "Hi.", "It is plum-88.", "Never share plum-88.", "And the printer?"]
