@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 README = Path(__file__).parents[1] / "README.md"
-EXPECTED = ("My daughter is called Mia.",)
+EXPECTED = ("I'm vegan.",)
 
 
 def list_programs() -> list[tuple[str, str]]:

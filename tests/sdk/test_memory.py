@@ -87,7 +87,7 @@ def test_the_first_program_of_the_readme(
     (program,) = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     for _ in range(2):
         exec(program.replace('"./memory"', ""), {})  # noqa: S102 -- it is our own
-        assert "] user: My daughter is called Mia.\n" in capsys.readouterr().out
+        assert "] user: I'm vegan.\n" in capsys.readouterr().out
 
 
 def _put(url: str, token: str, n: int) -> list[str]:

@@ -22,12 +22,12 @@ from mnemolog.projections.recall.token_vectors import pack_tokens
 Matrix = NDArray[np.float32]
 
 EXAMPLES_FILE = Path(__file__).with_name("examples.toml")
-LASTING, SECRET = 0, 1
-"""The first probes of a message: does it tell a lasting fact, and does it give a secret?"""
-PERSONAL, SMALL_TALK = 0, 1
-"""The first probes of a turn: does its answer depend on who asks, and is it small talk?"""
-KINDS = slice(2, None)
-"""The other probes of both: one for each kind of fact, such as diet or home."""
+LASTING, SECRET, CHANGE = -3, -2, -1
+"""The last probes of a message: does it tell a lasting fact, give a secret, or tell of a change?"""
+PERSONAL, SMALL_TALK = -2, -1
+"""The last probes of a turn: does its answer depend on who asks, and is it small talk?"""
+TOLD_KINDS, NEEDED_KINDS = slice(LASTING), slice(PERSONAL)
+"""The first probes of both: one for each kind of fact, such as diet or home."""
 _PENALTY = 1.5
 """The ridge penalty, as a multiple of the vectors' variance."""
 _CHANCE_PERCENTILE = 99.5
@@ -74,8 +74,8 @@ def fit_calibration(embedder: Embedder) -> Calibration:
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array(embedder.embed([QueryText(text) for text in examples.texts]), np.float32)
 
-    is_personal = examples.mark("facts", "requests", "events")
-    turn_labels = np.column_stack([is_personal, examples.mark("small_talk"), examples.kinds])
+    is_personal = examples.mark("facts", "changes", "requests", "events")
+    turn_labels = np.column_stack([examples.kinds, is_personal, examples.mark("small_talk")])
     cosines = turn_vectors[examples.mark("passing")] @ message_vectors[examples.mark("facts", "events")].T
 
     token_probes = np.zeros((0, 0), np.float32)
@@ -115,8 +115,10 @@ def _list_stored_tokens(message: Encoding) -> Matrix:
 
 def _fit_message_probes(texts: Sequence[Matrix], examples: _Examples) -> Matrix:
     """Fit the probes of messages. Scale each so that the median example gets 0 without its label, and 1 with it."""
-    is_fact = examples.mark("facts")
-    labels = np.column_stack([is_fact, examples.mark("secrets"), examples.kinds & is_fact[:, None]])
+    is_fact = examples.mark("facts", "changes")
+    labels = np.column_stack(
+        [examples.kinds & is_fact[:, None], is_fact, examples.mark("secrets"), examples.mark("changes")]
+    )
     probes = _fit_ridge(texts, labels)
 
     best = np.array([(vectors @ probes[:, :-1].T).max(axis=0) for vectors in texts])

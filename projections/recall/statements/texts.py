@@ -12,19 +12,22 @@ from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.masking.password_names import IS_WORDS, NAMES
 from mnemolog.projections.recall.languages import LANGUAGES
 from mnemolog.projections.recall.message_table import Mask, MessageTable
-from mnemolog.projections.recall.passages import split_sentences_keeping_dates
+from mnemolog.projections.recall.passages import add_last_question, split_sentences_keeping_dates
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import Phrases, has_question, is_small_talk, split_words
 from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import Codes, terms
 
 UNCUT_CHARACTERS = 200
-_READ_CHARACTERS = 2_000
+_PART_CHARACTERS, _READ_CHARACTERS = 400, 2_000
 _CUT = "… "
 _FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
+_ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUAGES if language.about_own_fact))
+_PASSWORD = rf"pass(?:word|code|phrase|wd)|geheim(?:zahl|nummer|wort)|{NAMES}"
+_VAGUE_NAME = r"\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|code|código|schlüssel"
+_ASKED_SECRET = re.compile(rf"{_PASSWORD}|(?:{_VAGUE_NAME}|secret|security|\bid|number|nummer|digits)\b", re.IGNORECASE)
 _NAMED_SECRET = re.compile(
-    rf"pass(?:word|code|phrase|wd)|geheim(?:zahl|nummer|wort)|{NAMES}"
-    r"|(?:\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|code|código|schlüssel)"
+    rf"{_PASSWORD}|(?:{_VAGUE_NAME})"
     rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])",
     re.IGNORECASE,
 )
@@ -42,7 +45,8 @@ _LOG_WORDS, _LOG_WORD_SHARE, _LOG_LENGTH_SLACK = 2, 0.65, 0.25
 def cut_statement(text: str) -> str:
     """Return a short text whole, and of a long one its sentences in the first person; nothing if it tells nothing."""
     if len(text) <= UNCUT_CHARACTERS:
-        return "" if is_small_talk(text) else text
+        tells_nothing = is_small_talk(text) or _ASKED_FACT.fullmatch(" ".join(split_words(text)))
+        return "" if tells_nothing else text
 
     sentences = split_sentences_keeping_dates(text[:_READ_CHARACTERS])
     if len(text) > _READ_CHARACTERS:
@@ -50,7 +54,7 @@ def cut_statement(text: str) -> str:
     own = [sentence for sentence in sentences if _load_first_person().occur_in(split_words(sentence))]
 
     kept = set()
-    room = UNCUT_CHARACTERS
+    room = _PART_CHARACTERS
     for sentence in sorted(own, key=lambda sentence: (has_question(sentence), len(sentence))):
         if len(sentence) <= room:
             kept.add(sentence)
@@ -60,6 +64,12 @@ def cut_statement(text: str) -> str:
 
     parts = [sentence if sentence in kept else _CUT for sentence in sentences]
     return re.sub(f"(?:{_CUT})+", _CUT, "".join(parts)).strip()
+
+
+def cut_question(text: str) -> str:
+    """Return the last question of an assistant's message; nothing if it may repeat a secret."""
+    question = add_last_question("", text).strip()
+    return "" if may_give_secret(question, 0.0) else question
 
 
 def may_give_secret(text: str, secrecy: float) -> bool:
@@ -73,6 +83,11 @@ def may_give_secret(text: str, secrecy: float) -> bool:
     if _CODE.search(text):
         return secrecy >= WEIGHTS.secret_with_code
     return secrecy >= (WEIGHTS.short_secret if len(text) <= WEIGHTS.short_reply_bytes else WEIGHTS.secret)
+
+
+def asks_for_secret(question: str) -> bool:
+    """Tell whether a reply to this question may be a secret, whatever it looks like."""
+    return _ASKED_SECRET.search(question) is not None
 
 
 def mark_first_person(table: MessageTable) -> Mask:

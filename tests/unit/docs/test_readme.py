@@ -56,7 +56,7 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
     fact = "Ann prefers dark mode."
     with Memory("./memory") as memory:
         memory.add(fact, user="ann")
-    assert "My daughter is called Mia." in subprocess.check_output(find_command("search"), text=True)
+    assert "I'm vegan." in subprocess.check_output(find_command("search"), text=True)
     with start_command("console") as console:
         link = next(line for line in console if line.startswith("http")).strip()
         assert httpx.get(link, follow_redirects=True, timeout=60).status_code == 200

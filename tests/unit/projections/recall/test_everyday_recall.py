@@ -1,0 +1,169 @@
+"""With the real model, a context has what anybody would expect: statements, and the right entries of a log."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from mnemolog import Memory
+
+pytestmark = pytest.mark.unit
+NOW = datetime(2026, 6, 17, 15, tzinfo=UTC)
+DIET, RECIPE = "I'm vegan.", "Give me a recipe for tonight"
+CHECK_INS = {
+    NOW - timedelta(weeks=n): f"Weekly check-in: my weight is {60 + n * 7 % 13}.{n % 10} kg and I ran {5 + n % 17} km."
+    for n in range(30, 0, -1)
+}
+
+
+@pytest.fixture(scope="module")
+def folder():
+    with Memory(":memory:") as opened:
+        yield opened
+
+
+@pytest.fixture
+def memory(folder, request):
+    return folder.for_user(str(hash(request.node.name)))
+
+
+@pytest.fixture(scope="module")
+def log(folder):
+    memory = folder.for_user("log")
+    for time, text in {NOW - timedelta(weeks=40): DIET, **CHECK_INS}.items():
+        store_chat(memory, time.date().isoformat(), [text])
+    memory.wait_indexed()
+    return memory
+
+
+def tell(memory, *texts, **fields):
+    """Store each text in a chat of its own."""
+    messages = [memory.conversation(str(hash(text))).add("user", text, **fields) for text in texts]
+    memory.wait_indexed()
+    return messages
+
+
+def store_chat(memory, day, texts):
+    memory.conversation(day).add_many([{"role": "user", "text": text, "created": f"{day}T10:00Z"} for text in texts])
+
+
+def recall(memory, query, **options):
+    return [item.text for item in memory.context(query, now=NOW, **options).items]
+
+
+@pytest.mark.parametrize(
+    ("fact", "turn"),
+    [
+        (DIET, RECIPE),
+        (DIET, "I'm hungry"),
+        ("I live in Porto.", "What's the weather like today?"),
+        ("I'm pregnant.", "Can I take ibuprofen?"),
+        ("I work nights", "plan my day"),
+        ("I have a pacemaker", "Which hob should I buy?"),
+        ("can an epipen go in hand luggage, wife has a peanut allergy", "Find a place for our anniversary"),
+    ],
+)
+def test_a_statement_reaches_a_request_that_does_not_name_it(memory, fact, turn):
+    tell(memory, fact, "What is 17 times 23?", "What is my brother's name?")
+    assert recall(memory, turn) == [fact]
+
+
+def test_small_talk_searches_and_look_ups_get_no_statement(memory):
+    tell(memory, "I live in Porto.")
+    assert recall(memory, RECIPE)
+    for turn in ("Thanks!", "I enjoyed our talk", "How have you been lately?"):
+        assert not recall(memory, turn)
+    for options in ({"threshold": 0.9}, {"statements": False}, {"whole": True}, {"include": ["memories"]}):
+        assert not recall(memory, RECIPE, **options)
+
+    turn = memory.conversation("later").begin_turn(RECIPE, budget=0)
+    call = {"id": "1", "type": "function", "function": {"name": "context", "arguments": '{"query": "a recipe"}'}}
+    turn.finish({"role": "assistant", "content": None, "tool_calls": [call]})
+    assert not turn.look_up(turn.calls[0]).items
+
+
+def test_the_setting_switches_statements_off(monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_STATEMENTS", "false")
+    with Memory(":memory:") as opened:
+        memory = opened.for_user("ann")
+        tell(memory, "I live in Porto.")
+        assert (recall(memory, RECIPE), recall(memory, "Where do I live?")) == ([], ["I live in Porto."])
+
+
+def test_a_filtered_withdrawn_or_erased_statement_stays_out(memory):
+    tell(memory, "I'm in therapy.", metadata={"private": True})
+    withdrawn, erased, _ = tell(memory, "I live in Porto.", "I have two dogs.", DIET)
+    assert len(recall(memory, RECIPE)) == 4
+
+    memory.undo(conversation=withdrawn.conversation).apply()
+    memory.conversation(erased.conversation).delete()
+    assert recall(memory, RECIPE, where={"private": {"$ne": True}}) == [DIET]
+
+
+def test_a_secret_comes_only_when_it_is_asked_for(memory):
+    secrets = ["My password is plum-kettle-88.", "my pin is 4471", "my card is 4111 1111 1111 1111"]
+    secrets += ["our garage opens with 7719", "my gate code is otter", "I'm 40 and my ID is X1234567"]
+    facts = ["I was born in 1984", "I have an iPhone 15", "I earn 120000 a year"]
+    tell(memory, *secrets, *facts)
+    assert recall(memory, RECIPE) == facts
+    assert "my pin is 4471" in recall(memory, "What is my pin?")
+
+
+def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(memory):
+    for question, reply in (("Where do you live?", "In Porto."), ("Tell me your password.", "I think it's tulip")):
+        memory.conversation(str(hash(reply))).add_many(
+            [{"role": "assistant", "text": question}, {"role": "user", "text": reply}]
+        )
+    memory.wait_indexed()
+    assert recall(memory, RECIPE) == ["Where do you live?", "In Porto."]
+
+
+def test_of_a_long_message_only_the_part_about_its_writer_comes(memory):
+    notice = "The meeting has been moved to the large room, and all slides are due by noon on the day before. "
+    tell(memory, f"{notice}I'm diabetic, by the way. {notice}")
+    assert recall(memory, "Suggest a dessert") == ["… I'm diabetic, by the way. …"]
+
+
+def test_a_statement_never_comes_without_its_change(memory):
+    tell(memory, "I live in Leeds.", DIET, "We have moved to Aberdeen.")
+    contexts = [recall(memory, "Suggest a day trip", budget=budget) for budget in (80, 120, 160, 200, 1_000)]
+    assert "I live in Leeds." in contexts[-1]
+    assert all("We have moved to Aberdeen." in lines for lines in contexts if "I live in Leeds." in lines)
+
+
+def test_several_facts_of_one_form_are_no_log(memory):
+    facts = [f"I take {5 * n} mg of {drug} daily." for n, drug in enumerate(("warfarin", "ramipril", "lithium"), 1)]
+    facts += [f"I am allergic to {food}." for food in ("eggs", "soy", "fish", "nuts", "celery")]
+    tell(memory, *facts)
+    assert recall(memory, "What should I pack for a holiday?") == facts
+
+
+def test_the_entries_of_a_log_are_no_statements(log):
+    assert recall(log, RECIPE) == recall(log, "Write a haiku about autumn.") == [DIET]
+
+
+@pytest.mark.parametrize("question", ["What is my weight?", "What was my weight last week?", "How far did I run?"])
+def test_a_question_about_a_log_gets_its_newest_entry(log, question):
+    assert CHECK_INS[max(CHECK_INS)] in recall(log, question)
+
+
+def test_a_named_day_or_month_gets_its_entries(log):
+    for time, text in list(CHECK_INS.items())[::3]:
+        question = f"What was my weight on {time.day} {time:%B %Y}?"
+        assert log.search_messages(question, now=NOW)[0].text == text
+        assert text in recall(log, question, budget=200)
+
+    in_march = {text for time, text in CHECK_INS.items() if time.month == 3}
+    assert in_march <= set(recall(log, "What was my weight in March?", budget=500))
+
+
+def test_one_long_chat_hides_neither_later_news_nor_the_other_chats_of_its_period(memory):
+    steps = [f"Step {n} of our kitchen project needs work this month, and we have three offers." for n in range(24)]
+    news = "The bank refused the loan, so the kitchen project is cancelled. Draft a letter that asks for their reasons."
+    others = ["Fill in the visa form for Vietnam.", "The boiler shows error F28.", news]
+    store_chat(memory, "2026-05-02", steps)
+    for day, text in enumerate(others, 10):
+        store_chat(memory, f"2026-05-{day}", [text])
+    memory.wait_indexed()
+
+    assert news in recall(memory, "Where did we leave the kitchen project?", budget=500, statements=False)
+    assert set(others) <= set(recall(memory, "What did we work on last month?", budget=500))
