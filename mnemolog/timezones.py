@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, time, tzinfo
+from datetime import UTC, tzinfo
 from zoneinfo import ZoneInfo
-
-from mnemolog.domain.values.times import is_date
 
 _MAX_NAME_LENGTH = 64
 
@@ -24,27 +22,6 @@ def parse_timezone(name: str) -> tzinfo:
     )
     message = f"there is no time zone named {name[:_MAX_NAME_LENGTH]!r}; {remedy}"
     raise ValueError(message)
-
-
-def localize_range(since: str | None, until: str | None, zone: tzinfo | None) -> tuple[str | None, str | None]:
-    """Return two ISO-8601 bounds with offsets. A day or a time without one is in `zone`, or else in this machine's.
-
-    A person or a model means local time, while the API reads a time without an offset as UTC.
-    """
-    return since and _add_offset(since, time.min, zone), until and _add_offset(until, time.max, zone)
-
-
-def _add_offset(text: str, time_of_day: time, zone: tzinfo | None) -> str:
-    try:
-        moment = datetime.fromisoformat(text)
-        if moment.tzinfo:
-            return text
-        if is_date(text):
-            moment = datetime.combine(moment, time_of_day)
-        moment = moment.replace(tzinfo=zone) if zone else moment.astimezone()
-        return moment.astimezone(UTC).isoformat()
-    except (ValueError, OverflowError, OSError):  # The API reports an invalid time, and takes the calendar's ends.
-        return text
 
 
 def _find_zone(name: str) -> ZoneInfo | None:
