@@ -13,7 +13,7 @@ from mnemolog.projections.words.splitting import normalize_text
 
 _SHARED_LETTERS = 4
 """So many first letters make two words forms of one name."""
-_NAME = re.compile(r"(?<!\w)[A-Z]\w*(?:(?: of| and)? [A-Z]\w*){0,5}")
+_NAME = re.compile(r"(?<!\S)[A-Z]\w*(?:(?: of| and)? [A-Z]\w*){0,5}")
 """Capitalised words in a row: "Acme", or "United States of America"."""
 _ABBREVIATION = re.compile(r"\b[A-Z]{2,6}\b")
 _IRREGULAR_FORMS = (
