@@ -90,7 +90,11 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
         if recorded := _fold_verdicts(facts):
             message = message_of(subject)
             standing = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
-            memories = superseded[message] if standing else {}
+            memories = {
+                identifier: retired_at
+                for identifier, retired_at in superseded[message].items()
+                if "forgotten" in standing or ("outdated" in standing and states[identifier].kind == "wish")
+            }
             yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: standing}, memories=memories)
 
 
