@@ -6,7 +6,7 @@ from mnemolog import SHARED, Memory
 from mnemolog.client.importer import import_items, read_exports
 
 pytestmark = pytest.mark.unit
-PAGE = """# Returns
+PAGE = """# Needs
 
 Damaged goods are refunded if all of these hold:
 
@@ -27,9 +27,10 @@ DAYS, PHOTOS, VOUCHER = "For a refund, you have 30 days.", "A refund needs 2 pho
         ("get a", "do not get a", {VOUCHER}),
         ("order.", "order if it is large.", {VOUCHER}),
         ("30 days", "**30 days**", set()),
-        ("# Returns", "# Returns\n\n## Germany", set()),
+        ("# Needs", "# Needs\n\n## Germany", set()),
+        ("# Needs", "# Help", set()),
     ],
-    ids=["figure", "removed", "negated", "condition", "emphasis", "label"],
+    ids=["figure", "removed", "negated", "condition", "emphasis", "label", "heading"],
 )
 def test_an_import_outdates_only_what_it_has_changed(tmp_path, old, new, outdated):
     with Memory(":memory:", model="hashing", settings={"shared": True}) as memory:
