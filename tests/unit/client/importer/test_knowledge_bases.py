@@ -248,3 +248,13 @@ def test_a_new_form_outdates_only_the_answers_that_repeat_a_comment(memory, tmp_
 
     items = memory.context("How many days?", user="ann", include=["messages"], threshold=0).items
     assert (len(items), [item.text for item in items if item.outdated]) == (3, ["It is 35 days."])
+
+
+def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
+    notes = {"Mia.md": "Allergic to peanuts", "MEMORY.md": "Likes peanuts", "Tom.mdx": "<Box>Sells peanuts</Box>"}
+    bring(memory, tmp_path, notes, user="ann")
+    assert list_texts(memory, "ann") == ["Allergic to peanuts", "Likes peanuts", "Sells peanuts"]
+
+    text = memory.context("peanuts", user="ann", threshold=0).text
+    assert '] memory in note "Mia": Allergic to peanuts' in text
+    assert "] memory: Likes peanuts" in text
