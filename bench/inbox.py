@@ -139,9 +139,9 @@ class _Pipeline:
         """Return the milliseconds that an event takes: `wall`, and the workers' `cpu`."""
         records = self._encode(make, count, as_commands=as_commands)
 
-        cpu_before, started_at = _read_cpu_seconds(self._workers), time.perf_counter()
+        cpu_before, started_at = read_cpu_seconds(self._workers), time.perf_counter()
         outcomes = self._send(records)
-        wall, cpu = time.perf_counter() - started_at, _read_cpu_seconds(self._workers) - cpu_before
+        wall, cpu = time.perf_counter() - started_at, read_cpu_seconds(self._workers) - cpu_before
 
         assert (
             sum(value.startswith(b'{"status":"accepted"') and b"withdrawn" not in value for value in outcomes) == count
@@ -168,7 +168,8 @@ def _generate_events(make: MakeEvents, sources: Mapping[int, Sources]) -> Iterat
             yield from ((user, event) for event in make(user, own_sources))
 
 
-def _read_cpu_seconds(workers: Sequence[Node]) -> float:
+def read_cpu_seconds(workers: Sequence[Node]) -> float:
+    """Return the CPU time that these processes have used."""
     rows = [Path(f"/proc/{worker.pid}/stat").read_text("ascii").rpartition(")")[2].split() for worker in workers]
     return sum(int(row[11]) + int(row[12]) for row in rows) / os.sysconf("SC_CLK_TCK")
 

@@ -126,8 +126,11 @@ These settings are checked at each start, and every minute. With any other value
 
 Qdrant must be 1.17 or newer, because writes are conditional. A URL without a port means 6333, or 443 with `https://`.
 Gateways store no vectors, but they [ask the workers](../design/adr/0033-a-search-asks-for-the-vectors-of-messages.md)
-for those of messages by writing to the collection, so it has only the messages of users who were searched. The
-`retention` worker reads it, too. Qdrant's own indexes come on top of the [measured sizes](measurements.md).
+for missing ones by writing to the collection. The `retention` worker reads it, too. Qdrant's own indexes come on top of
+the [measured sizes](measurements.md).
+
+After a change of `MNEMOLOG_QDRANT_MESSAGES` to `all`, the workers embed the messages that they had left out. Only in a
+collection of 0.6.0 or earlier do they begin at the log's end; `mnemolog index` embeds its history.
 
 Shards and replicas apply when a collection is created. To change them, delete the collection, and the workers fill a
 new one from the log.

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import argparse
 import logging
+import os
 import shutil
 import sys
 import tempfile
 import time
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import httpx
@@ -22,6 +24,7 @@ from tests.support.brokers import Kafka
 from tests.support.killing.cuts import CUTS, RESUME_SECONDS
 from tests.support.killing.matrix import ACTS, NEEDS_NEW_LOG, strike
 from tests.support.killing.processes import Deployment
+from tests.support.killing.qdrant_nodes import QdrantCluster
 from tests.support.redis_servers import KvrocksServer, RedisServer
 
 _ROLES = ("router", "sequencer", "projector")
@@ -57,11 +60,19 @@ def _matrix(
     if isinstance(qdrant, qdrants.QdrantFront):
         _say(f"qdrant-client's local mode stands in for Qdrant: {qdrants.BINARY} names no program to start")
     for name in options.only or ACTS:
+        needs_cluster = name == "qdrant_node"
+        if needs_cluster and not os.environ.get(qdrants.BINARY):
+            _say(f"{name} is left out: it needs {qdrants.BINARY}")
+            continue
+
         runs = list(range(1, options.runs + 1))
         for together in [[run] for run in runs] if name in NEEDS_NEW_LOG else [runs]:
             place = folder / f"{name}-{together[0]}"
             place.mkdir()
-            with Deployment(kafka, redis, place, _ROLES, qdrant) as deployment:
+            with (
+                closing(QdrantCluster()) if needs_cluster else nullcontext(qdrant) as server,
+                Deployment(kafka, redis, place, _ROLES, server) as deployment,
+            ):
                 is_right = all(_strike_once(deployment, name, run, options) for run in together)
             if not is_right:
                 wrong += 1

@@ -24,6 +24,7 @@ from tests.support.killing.cuts import CUTS
 from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
+from tests.support.killing.qdrant_nodes import qdrant_node
 from tests.support.killing.verdict import verdict
 from tests.support.waiting import until
 
@@ -226,7 +227,7 @@ ACTS: dict[str, Act] = {
     act.__name__: act
     for act in (
         *(sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling),
-        *(redis_crash, pause_kafka, pause_redis, pause_qdrant),
+        *(redis_crash, pause_kafka, pause_redis, pause_qdrant, qdrant_node),
     )
 } | CUTS
 NEEDS_NEW_LOG = frozenset({"rolling", "cut_audit_kafka", "cut_audit_kafka_late"})

@@ -20,6 +20,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from tests.support.doubles.store import MemoryStore
 from tests.support.killing.load import PIECES, TURNS, Load
 from tests.support.killing.processes import Deployment
+from tests.support.killing.qdrant_nodes import QdrantCluster
 from tests.support.qdrants import versions
 from tests.support.system.sequencers import everything
 from tests.support.waiting import until_async
@@ -51,6 +52,8 @@ async def verdict(deployment: Deployment, load: Load) -> int:
     _check_turns(facts)
     if deployment.qdrant is not None:
         await _same_vectors(deployment.qdrant.url, deployment.app, texts)
+    if isinstance(deployment.qdrant, QdrantCluster):
+        deployment.qdrant.check_replicas(deployment.app, facts)
     return len(facts)
 
 

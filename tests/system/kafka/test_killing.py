@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
+import httpx
 import pytest
 from kafka import KafkaAdminClient
 
+from mnemolog import Publisher
 from tests.support import qdrants
 from tests.support.brokers import Kafka
 from tests.support.killing.matrix import ACTS, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 RATE = 60
@@ -47,6 +50,18 @@ def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_d
     deployment: Deployment,
 ) -> None:
     strike(deployment, ACTS["cut_projector_redis_late"], RATE // 3)
+
+
+def test_a_published_history_gets_its_vectors_without_a_search(deployment: Deployment) -> None:
+    cluster, message = deployment.cluster, {"agent": "shop", "invoker": "ann", "group": "chat", "role": "USER"}
+    with Publisher(cluster.servers, tenant="shops", actor="agent/shop", topic_prefix=cluster.prefix) as publisher:
+        for number in range(80):
+            publisher.add_message(**message, content=f"Parcel {number} has arrived.")
+
+    url = f"{deployment.qdrant.url}/collections/{deployment.app}-memories/points/count"
+    query = {"filter": {"must": [{"key": "tenant", "match": {"value": "shops"}}]}}
+    with httpx.Client(trust_env=False, timeout=60) as http:
+        until(lambda: http.post(url, json=query).json()["result"]["count"], 1, accept=lambda count: count == 80)
 
 
 def test_the_broker_can_tell_the_roles_apart(deployment: Deployment) -> None:

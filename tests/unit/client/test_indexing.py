@@ -1,6 +1,7 @@
 """A long history gets indexed, also by short programs, and its stored blocks are erased with it."""
 
 import asyncio
+import json
 import sqlite3
 from contextlib import closing
 
@@ -13,6 +14,7 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.search import ScopedSearch
 from tests.support.erasure.judge import encode_term
 from tests.support.files import find_files
+from tests.support.web import served
 
 pytestmark = pytest.mark.unit
 
@@ -87,6 +89,37 @@ def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
     assert (capsys.readouterr().out.split()[-1], count_vectors(folder)) == ("140", 70)
     assert main(["index", "--data", str(folder), "--json"]) == 0
     assert (capsys.readouterr().out, count_vectors(folder)) == ('{"indexed": 351}\n', 281)
+
+
+def test_the_command_indexes_all_agents_unless_one_is_named(folder):
+    with Memory(folder) as memory:
+        for agent in ("shop", "bank"):
+            memory.conversation("first", user="eve", agent=agent).add("user", "My parcel is late")
+    for options, vectors in ((["--user=nobody"], 0), (["--agent=shop"], 1), (["--user=eve"], 2), ([], 283)):
+        assert main(["index", "--data", str(folder), *options]) == 0
+        assert count_vectors(folder) == vectors
+
+
+def test_with_an_endpoint_the_command_names_the_agents_that_it_leaves_out(tmp_path, monkeypatch, capsys):
+    texts = []
+
+    def embed(request):
+        inputs = json.loads(request.said())["input"]
+        texts.extend(inputs)
+        request.reply(json.dumps({"data": [{"embedding": [1.0, len(text)]} for text in inputs]}).encode())
+
+    with served(embed) as url:
+        monkeypatch.setenv("MNEMOLOG_MODEL", "api:mini")
+        monkeypatch.setenv("MNEMOLOG_EMBED_URL", url)
+        with Memory(tmp_path) as memory:
+            for agent in ("assistant", "shop"):
+                memory.conversation("first", user="eve", agent=agent).add("user", f"Hello, {agent}")
+
+        assert main(["index", "--data", str(tmp_path)]) == 0
+        assert "may charge: 'shop'; index each with --agent" in capsys.readouterr().out
+        assert ("Hello, assistant" in texts, "Hello, shop" in texts) == (True, False)
+        assert main(["index", "--data", str(tmp_path), "--agent=shop"]) == 0
+        assert "Hello, shop" in texts
 
 
 def test_the_import_says_when_messages_are_embedded_and_can_wait_for_it(tmp_path, monkeypatch, capsys):

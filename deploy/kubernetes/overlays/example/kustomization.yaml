@@ -30,6 +30,7 @@ configMapGenerator:
       - MNEMOLOG_REDIS_USER=mnemolog
       - MNEMOLOG_REDIS_PASSWORD_FILE=/secrets/redis-password
       - MNEMOLOG_QDRANT=https://qdrant.example.com:6333
+      - MNEMOLOG_QDRANT_REPLICAS=3
       - MNEMOLOG_QDRANT_CA=/secrets/ca.pem
       - MNEMOLOG_QDRANT_KEY_FILE=/secrets/qdrant-key
 secretGenerator:
