@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import cast
 
 from mnemolog.cluster.clients import cluster
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import FactRecord
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.vectors.message_feed import BATCH_MESSAGES, BatchEmbedder, MessageFeed
+from mnemolog.projections.vectors.message_indexer import MessageIndexer
 from mnemolog.providers.embedding_model import LazyIndex
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
@@ -81,9 +83,13 @@ class MessageFeeds:
             finally:
                 del self._feeds[partition]
 
-    def keeps_up(self, partition: int) -> bool:
-        """Return whether a partition's new messages will be in its next batch."""
-        return partition in self._feeds and self._feeds[partition].count_backlog() <= BATCH_MESSAGES
+    def serve_searchers(self, indexer: MessageIndexer, partition: int, records: Sequence[FactRecord]) -> None:
+        """Have the new messages of users who search embedded at once: by a feed that keeps up, or else by `indexer`."""
+        feed = self._feeds.get(partition)
+        if feed is None or feed.count_backlog() > BATCH_MESSAGES:
+            indexer.follow(partition, records)
+        elif indexer.find_followed(records):
+            feed.hurry()
 
     def count_backlog(self) -> int:
         """Return how many messages of this worker's partitions are waiting. Any thread may call this."""

@@ -41,6 +41,8 @@ _T = TypeVar("_T")
 BATCH_MESSAGES = 128
 _BATCH_BYTES = 96 << 10
 """The size of a batch's facts. The model returns 1.5 kB for each of their tokens."""
+_BATCH_INTERVAL_SECONDS = 0.5
+"""The least time between small batches, whose requests would cost more than their vectors."""
 _QUEUED_MESSAGES = 2_000
 _PAGE_FACTS = 500
 _CHECKPOINT_FACTS = 1_000
@@ -188,6 +190,11 @@ class MessageFeed:
         self._backlog = _Backlog(Checkpoint(0))
         self._saved_offset = 0
         self._next_check = 0.0
+        self._next_batch = 0.0
+
+    def hurry(self) -> None:
+        """Begin the next batch without waiting for more messages."""
+        self._next_batch = 0.0
 
     def count_backlog(self) -> int:
         """Return how many messages in the log the feed has not passed yet."""
@@ -246,10 +253,12 @@ class MessageFeed:
         indexed = self._get_indexed()
         ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed]
         batch = take_within(ready, _BATCH_BYTES, lambda message: message.size)
-        if not batch:
+        has_room = len(batch) == len(ready) < BATCH_MESSAGES
+        if not batch or (has_room and time.monotonic() < self._next_batch):
             await asyncio.sleep(_POLL_SECONDS)
             return
 
+        self._next_batch = time.monotonic() + _BATCH_INTERVAL_SECONDS
         await self._embedder.embed(self._partition, batch)
         await self._save(batch[-1].checkpoint)
         for _ in batch:
