@@ -35,6 +35,14 @@ def test_what_is_added_is_found_and_printed_as_text(shell, tmp_path):
         assert len(json.loads(shell("context", "tea", "--user", "ann", "--json"))["items"]) == 2
 
 
+def test_a_day_and_its_midnight_begin_at_the_same_local_instant(shell, tmp_path):
+    with Memory(tmp_path / "data") as memory:
+        memory.conversation("gym", user="ann").add("user", "My locker is 77.", created="2026-05-05T05:00+09:00")
+        command = ("context", "locker", "--user", "ann", "--now", "2026-05-06T12:00[Asia/Seoul]", "--since")
+        found = ["77" in shell(*command, since) for since in ("2026-05-05", "2026-05-05T00:00", "2026-05-05T00:00Z")]
+    assert found == [True, True, False]
+
+
 def test_reading_a_mistyped_folder_makes_none(shell, tmp_path):
     assert "--data" in shell("list", code=1)
     assert not (tmp_path / "data").exists()

@@ -1,6 +1,7 @@
 """A model that is not built in is calibrated once, and then recalls like one that is."""
 
 import asyncio
+from contextlib import ExitStack
 from functools import cache
 
 import numpy as np
@@ -8,13 +9,13 @@ import pytest
 
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.values.errors import Unready
+from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.calibration import calibrator
 from mnemolog.projections.recall.calibration.calibrator import Calibrator, locate_shipped, read_calibration
-from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.providers.embedding_model import load_embedder
 from mnemolog.settings.settings import Settings
-from tests.support import message_histories
+from tests.support import message_histories, qdrants
 from tests.support.message_histories import ANN, History
 from tools.small_talk_centres import MODELS
 
@@ -54,16 +55,18 @@ def test_the_shipped_calibrations_were_made_from_the_present_examples(model):
     assert read_calibration(locate_shipped(model)), "run `python -m tools.calibrations`"
 
 
-@pytest.mark.parametrize("kind", ["attached", "indexed"])
+@pytest.mark.parametrize("kind", ["attached", "local", "server"])
 def test_another_model_finds_statements_and_the_newest_entry_of_a_log(narrow_model, kind, tmp_path, monkeypatch):
     monkeypatch.setattr(message_histories, "Model", narrow_model)
     entries = [f"Weekly check-in: my weight is {60 + n} kg and I ran {n % 7} km." for n in range(30)]
-    with asyncio.Runner() as runner:
+    with asyncio.Runner() as runner, ExitStack() as stack:
         history = History(runner.run, kind)
-        history.index = InMemoryVectors(narrow_model.dimension)
+        if kind != "attached":
+            history.index = qdrants.vectors(kind, narrow_model.model, narrow_model.dimension)
+            stack.callback(lambda: runner.run(history.index.close()))
         history.restart(locate_models=lambda: tmp_path)
         for text in ("I'm vegan.", "our garage opens with 7719", "Explain how tides work", *entries):
-            history.say(text)
+            history.say(text, id=make_id(0, slot_of(*ANN), b"", history.offset))
 
         assert entries[-1] in history.find("What is my weight?", for_prompt=True, limit=4)
         question = MessageQuestion("Give me a recipe for tonight", for_prompt=True, statements=10)

@@ -81,11 +81,14 @@ def test_small_talk_searches_and_look_ups_get_no_statement(memory):
     assert not turn.look_up(turn.calls[0]).items
 
 
-def test_the_setting_switches_statements_off(monkeypatch):
-    monkeypatch.setenv("MNEMOLOG_STATEMENTS", "false")
-    with Memory(":memory:") as opened:
+def test_the_setting_switches_statements_off_for_all_programs_on_a_folder(tmp_path, monkeypatch):
+    with Memory(tmp_path) as opened:
         memory = opened.for_user("ann")
         tell(memory, "I live in Porto.")
+        assert recall(memory, RECIPE)
+
+        monkeypatch.setenv("MNEMOLOG_STATEMENTS", "false")
+        Memory(tmp_path).close()
         assert (recall(memory, RECIPE), recall(memory, "Where do I live?")) == ([], ["I live in Porto."])
 
 
