@@ -44,10 +44,12 @@ def find_days(text: str, languages: Iterable[Language], today: date) -> DayMenti
     rest = normalize_phrase(text)
     by_kind: dict[str, set[date]] = {"date": set(), "weekday": set()}
     for kind, pattern, read in _list_readers(load_grammars(languages), today):
-        for match in pattern.finditer(rest):
+        matches = list(pattern.finditer(rest))
+        for match in matches:
             with suppress(ValueError, OverflowError):  # such as 31 April, or a day beyond the calendar
                 by_kind.setdefault(kind, set()).update(read(match))
-        rest = pattern.sub(" ", rest)
+        if matches:
+            rest = pattern.sub(" ", rest)
     if by_kind["date"] or "day_of_month" in by_kind:  # The weekday of "Friday, 20 March" names no second day.
         by_kind["weekday"].clear()
     return DayMentions(set[date]().union(*by_kind.values()), rest, by_kind["weekday"], by_kind["date"])
