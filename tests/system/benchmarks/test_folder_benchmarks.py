@@ -109,3 +109,12 @@ def test_chat_prints_a_figure_in_each_row():
     rows = read_table(run_benchmark("bench.chat", "--rounds", 2, "--streams", 2, "--events", 100, model="hashing"))
     assert rows
     assert all(any(map(str.isdigit, cell)) for row in rows.values() for cell in row.values())
+
+
+def test_whole_turn_prints_a_row_for_each_peer(tmp_path):
+    from bench.whole_turn import PACKAGES
+
+    require_peers(PACKAGES, "turn-peers")
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=40), **bench_data.make_beam_chat(80)})
+    rows = read_table(run_benchmark("bench.whole_turn", tmp_path / "locomo.json", tmp_path, "--history", 40))
+    assert [float(row["Short lines"]) > 0 for row in rows.values()] == [True] * 4

@@ -109,3 +109,10 @@ def test_kvrocks_prints_a_column_for_each_server(tmp_path):
     options = ("--people", 1, "--turns", 5, "--cache", 1, "--sizes", 0.2)  # a round must last several clock ticks
     output = run_benchmark("bench.kvrocks", tmp_path / "locomo.json", *options, constants={"bench.kvrocks._ROUNDS": 1})
     assert output.count("| Redis | Kvrocks |") == 2
+
+
+def test_redis_delay_prints_a_column_for_each_source(tmp_path):
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
+    constants = {"bench.redis_delay._ROUNDS": 1}
+    output = run_benchmark("bench.redis_delay", tmp_path / "locomo.json", "--release", "HEAD", constants=constants)
+    assert read_table(output)["A turn, ms waited"].keys() == {"this source", "HEAD"}

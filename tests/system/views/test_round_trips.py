@@ -1,0 +1,57 @@
+"""A turn waits for few round trips to Redis."""
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.process.server_process import run_json
+from tests.support.distant_redis import open_distant_redis
+from tests.support.redis_servers import shared_redis
+from tests.support.system.gateways import Workers, gateway, surround
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+
+REQUEST = "Where do the tomatoes grow in my garden?"
+FOLLOW_UP = "And which tomatoes?"
+
+
+@pytest.fixture
+def relay():
+    with open_distant_redis(shared_redis()) as running:
+        yield running
+
+
+@pytest.fixture
+def memory(kafka, relay, tmp_path, monkeypatch):
+    cluster = kafka.topics(1)
+    surround(monkeypatch, cluster, shared_redis())
+    with Workers(cluster, shared_redis()), gateway(tmp_path / "gateway", cluster, relay.url) as server:
+        token = run_json("tokens", "create", "--tenant", "garden", "--role", "program")["token"]
+        with Memory(server.wait_ready(120).url, token=token) as client:
+            yield client
+
+
+def count_round_trips(relay, chat, question):
+    before = relay.round_trips
+    turn = chat.begin_turn(question)
+    turn.finish(f"The tomatoes of your garden grow in bed {before}.")
+    assert {item.kind for item in turn.context.items} == {"memory", "message"}
+    return relay.round_trips - before
+
+
+def test_a_turn_reads_at_most_twenty_times_in_sequence_and_a_follow_up_little_more(memory, relay):
+    memory.add("Ann grows tomatoes in her garden.", user="ann")
+    memory.add("Ann wants short answers.", user="ann", pinned=True)
+    memory.conversation("old", user="ann").begin_turn("The tomatoes grow in my garden.").finish("Water the tomatoes.")
+
+    relay.delay_seconds = 0.03  # So long that concurrent reads overlap, also on a busy machine.
+    counts = []
+
+    def count_fewest():
+        """Take two more turns. A new connection or periodic work can only add to their counts."""
+        chat = memory.conversation(str(len(counts)), user="ann")
+        counts.append([count_round_trips(relay, chat, question) for question in (REQUEST, FOLLOW_UP)])
+        return [min(column) for column in zip(*counts, strict=True)]
+
+    count_round_trips(relay, memory.conversation("first", user="ann"), REQUEST)  # Later turns also check its answer.
+    until(count_fewest, accept=lambda fewest: 0 < fewest[0] <= 20 and fewest[1] <= 24, timeout=120)
