@@ -111,6 +111,13 @@ def test_a_secret_comes_only_when_it_is_asked_for(memory):
     assert "my pin is 4471" in recall(memory, "What is my pin?")
 
 
+def test_a_good_match_brings_no_secret_that_matches_by_chance(memory):
+    tell(memory, "We are renovating our house this summer.", "our door code is 5521")
+    query = "What do we need for renovating the house?"
+    assert "our door code is 5521" in recall(memory, query, threshold=0.2)
+    assert recall(memory, query) == ["We are renovating our house this summer."]
+
+
 def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(memory):
     for question, reply in (("Where do you live?", "In Porto."), ("Tell me your password.", "I think it's tulip")):
         memory.conversation(str(hash(reply))).add_many(
