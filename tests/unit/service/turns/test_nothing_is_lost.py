@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from mnemolog import SHARED, Memory
+from mnemolog.client.importer import import_items, read_exports
 from mnemolog.domain.model_apis.results import format_result
 from mnemolog.service.corrections.erasure_plans import ErasurePlans
 from mnemolog.service.turns.use_cases import warn_of_hidden_calls
@@ -86,6 +87,17 @@ def test_a_session_of_the_agents_sdk_keeps_the_record_of_an_erased_call(memory, 
         ann.plan_erasure(containing=text).apply()
     items = str(asyncio.run(session.get_items()))
     assert (items.count("a tool has run"), CARD in items) == (1, False)
+
+
+def test_a_call_whose_result_is_erased_stays_closed_after_an_import(memory, ann, talk, tenant, tmp_path):
+    use_tool(talk.begin_turn("Pay my bill."), CARD)
+    ann.plan_erasure(containing=CARD).apply()
+    (tmp_path / "export.json").write_text(json.dumps(memory.export(user=tenant)))
+    import_items(memory, read_exports([tmp_path / "export.json"]), user=f"new-{tenant}")
+
+    copy = memory.conversation("shop", user=f"new-{tenant}")
+    again = copy.regenerate(copy.messages()[0].id)
+    assert (again.calls, str(again.messages).count("has run")) == ([], 1)
 
 
 def test_a_turn_that_is_erased_with_its_question_leaves_nothing(ann, talk):
