@@ -89,13 +89,6 @@ def test_a_recorded_verdict_is_void_while_its_request_is_undone(person):
     assert ADDRESS not in recall(person)
 
 
-def test_an_answer_that_repeats_a_part_of_a_forgotten_fact_stays_out(person):
-    say(person, "home", ADDRESS)
-    take_turn(person, "later", "Where do I live?", "At Alder Row.")
-    say(person, "request", REQUEST)
-    assert "Alder" not in recall(person)
-
-
 def test_a_statement_stays_outdated_when_its_correction_is_deleted(person):
     say(person, "home", ADDRESS)
     person.delete(say(person, "moved", "I live at 5 Birch Lane.").added[0].id)
@@ -115,15 +108,6 @@ def test_learning_again_overrules_no_decision(person, decision, expected):
     chat.delete_message(neighbour.id)
     chat.learn()
     assert list_texts(person) == expected
-
-
-def test_a_regeneration_changes_no_memory(person):
-    _, answer = take_turn(person, "home", ADDRESS)
-    (fact,) = person.conversation("home").learn().added
-    corrected = person.update(fact.id, text=NEW_HOME, pinned=True, metadata={"private": True})
-    person.conversation("home").regenerate(answer.id).finish("Thanks.")
-    person.conversation("home").learn()
-    assert person.list() == [corrected]
 
 
 @pytest.mark.parametrize("later_messages", [0, 210], ids=["one command", "several"])

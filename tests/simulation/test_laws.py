@@ -1,0 +1,177 @@
+"""The laws of `tests/support/laws` hold wherever two features meet. tests/selection.py says which run plays what."""
+
+import inspect
+import pkgutil
+from functools import partial, wraps
+
+import pytest
+from tests.support.laws.limits import LIMITS, find_limit
+
+from mnemolog import client, integrations
+from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
+from tests.support import qdrants
+from tests.support.laws import adapters
+from tests.support.laws.engine import Engine
+from tests.support.laws.examples import EXAMPLES
+from tests.support.laws.learner import serve_learner
+from tests.support.laws.oracle import Law
+from tests.support.laws.readers import READERS
+from tests.support.laws.rows import OPERATIONS, ROWS, WORLD
+from tests.support.laws.steps import parse_story
+from tests.support.laws.stores import SETTINGS as STORE_SETTINGS
+from tests.support.laws.stores import FolderStore, ServerStore
+from tests.support.laws.stories import SETTINGS, STATES, list_pairs, make_story
+from tests.support.laws.words import Word
+from tests.support.redis_servers import RedisServer
+from tests.support.sdk.servers import Distributed
+
+pytestmark = [pytest.mark.simulation, pytest.mark.timeout(900)]
+
+PUBLIC_CALLS = [
+    (kind, name)
+    for kind in (client.Memory, client.Conversation, client.Turn)
+    for name, _ in inspect.getmembers(kind, inspect.isfunction)
+    if not name.startswith("_")
+]
+"""The asynchronous client sends the same requests."""
+EXCUSED_CALLS = {
+    "Memory": "answers conversations export get get_message history iterate origin people preview_retention receipt"
+    " retention wait_indexed",
+    "Conversation": "context",
+    "Turn": "describe_tools mark_cache resume",
+}
+"""The calls that need no row, because they store nothing."""
+
+
+@pytest.fixture(scope="module")
+def learner_url():
+    with serve_learner() as url:
+        yield url
+
+
+@pytest.fixture(scope="module")
+def engine(learner_url):
+    return Engine(partial(FolderStore, learner_url))
+
+
+@pytest.fixture(scope="module")
+def called(engine):
+    """Play the examples, and return the public calls that they have made."""
+    calls = set()
+
+    def record(kind, name):
+        method = getattr(kind, name)
+
+        @wraps(method)
+        def call(*arguments, **keywords):
+            calls.add((kind, name))
+            return method(*arguments, **keywords)
+
+        return call
+
+    with pytest.MonkeyPatch.context() as patch:
+        for kind, name in PUBLIC_CALLS:
+            patch.setattr(kind, name, record(kind, name))
+        engine.play(map(parse_story, EXAMPLES.values()))
+    return calls
+
+
+def require_no_breach(breaches):
+    """Fail for the breaches that no limit names. `python -m tests.support.laws STORY` plays one again."""
+    if report := "\n".join(str(breach) for breach in breaches if not find_limit(breach)):
+        pytest.fail(report, pytrace=False)
+
+
+# ---- the laws --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_example(engine, called, name):
+    steps = parse_story(EXAMPLES[name])
+    assert steps in engine.outcomes, "a step had nothing to work on"
+    require_no_breach(breach for end in range(len(steps)) for breach in engine.outcomes[steps[: end + 1]].breaches)
+
+
+@pytest.mark.parametrize("state", STATES, ids=lambda state: state.replace("@", " "))  # xdist puts groups behind an @
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_pairs_of_a_state(engine, setting, state):
+    require_no_breach(engine.play(list_pairs([state], OPERATIONS, setting)))
+
+
+@pytest.mark.parametrize("event", WORLD)
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_pairs_of_an_event(engine, setting, event):
+    require_no_breach(engine.play(list_pairs(STATES, [event], setting)))
+
+
+def test_statements_end_with_their_messages(learner_url, exported_models, monkeypatch):
+    """With a real embedding model, what users have said about themselves also reaches unrelated requests."""
+    monkeypatch.setenv("MNEMOLOG_MODELS", str(exported_models))
+    engine = Engine(partial(FolderStore, learner_url, DEFAULT_MODEL))
+    removals = ["ask to forget", "correct", "retire", "delete question", "erase word", "undo chat", "edit"]
+
+    require_no_breach(engine.play(list_pairs(["b=learned"], removals)))
+    assert Word("a", "fact") in engine.outcomes[parse_story("a=said")].shown["statements"]
+
+
+@pytest.mark.parametrize("block", range(4))
+def test_random_stories(engine, pytestconfig, block):
+    first_seed = pytestconfig.getoption("--nightly") * 1_000 + block * 50
+    breaches = engine.play(map(make_story, range(first_seed, first_seed + 50)))
+    by_kind = {(breach.steps[-1].row, breach.verb): breach for breach in breaches if not find_limit(breach)}
+    require_no_breach(map(engine.shrink, by_kind.values()))
+
+
+def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
+    """The examples without world events hold on the distributed runtime, over HTTP."""
+    redis = RedisServer()
+    request.addfinalizer(redis.remove)
+    runtime = Distributed(tmp_path, exported_models, kafka, {"redis": redis.url, "qdrant": qdrants.named()})
+    settings = {name: str(value) for name, value in STORE_SETTINGS.items()}
+    stories = [steps for steps in map(parse_story, EXAMPLES.values()) if not any(step.row in WORLD for step in steps)]
+
+    with runtime.serve("--no-auth", model="hashing", extract_url=learner_url, extract_model="m", **settings) as server:
+        require_no_breach(Engine(partial(ServerStore, server)).play(stories))
+
+
+# ---- the test itself -------------------------------------------------------------------------------------------------
+
+
+def test_every_writing_call_is_in_a_row(called):
+    missing = [(kind, name) for kind, name in PUBLIC_CALLS if (kind, name) not in called]
+    assert not [f"{kind.__name__}.{name}" for kind, name in missing if name not in EXCUSED_CALLS[kind.__name__].split()]
+
+
+def test_every_row_has_an_example():
+    assert {step.row for story in EXAMPLES.values() for step in parse_story(story)} == ROWS.keys()
+
+
+def test_every_adapter_is_a_reader_and_every_reader_shows_something(engine, called):
+    names = [module.name for module in pkgutil.iter_modules(integrations.__path__) if not module.name.startswith("_")]
+    assert not [name for name in names if f"mnemolog.integrations.{name} " not in inspect.getsource(adapters)]
+
+    showing = {reader for outcome in engine.outcomes.values() for reader, words in outcome.shown.items() if words}
+    assert READERS.keys() - showing == {"statements"}  # It has a test of its own.
+
+
+def test_every_limit_is_still_met(engine):
+    """A limit must go with its cause, or it could hide a new fault."""
+    breaches = engine.play(parse_story(limit.example) for limit in LIMITS)
+    require_no_breach(breaches)
+    assert not [limit.reason for limit in LIMITS if not any(map(limit.covers, breaches))]
+
+
+@pytest.mark.parametrize(
+    ("law", "story", "method", "fault"),
+    [
+        (Law.EFFECT, "a=written; b=delete memory@a", "delete", client.Memory.retire),
+        (Law.REVERSE, "a=written; b=retire and restore@a", "restore", client.Memory.history),
+        (Law.AGREE, "a=written", "search", lambda *_, **__: []),
+        (Law.COPY, "a=written; b=move", "import_person", lambda *_, **__: None),
+        (Law.REPEAT, "a=written", "add", lambda memory, text, user, **_: memory.add_many([{"text": text}], user=user)),
+    ],
+)
+def test_a_planted_fault_is_found(learner_url, monkeypatch, law, story, method, fault):
+    monkeypatch.setattr(client.Memory, method, fault)
+    breaches = Engine(partial(FolderStore, learner_url)).play([parse_story(story)])
+    assert law in {breach.law for breach in breaches if not find_limit(breach)}

@@ -1,0 +1,195 @@
+"""The laws, the promises that a row makes, and the judgement of what a reader shows after a step.
+
+A row promises after its call, so a call that is rejected promises nothing, and must change nothing.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, Flag, auto
+from itertools import product
+from typing import NamedTuple
+
+from tests.support.laws.words import Thing, Word
+
+
+class Law(Enum):
+    EFFECT = "An operation does what it says, for every reader."
+    FRAME = "It changes only what it names and what rests on that. A rejection changes nothing; a hold loses nothing."
+    AWAY = "What was taken away stays away, until somebody asks for it back."
+    TOOL = "A tool that has run is never hidden from the model, while its chat goes on."
+    COPY = "A copy reads like its original, and then obeys the same laws."
+    REPEAT = "Repeating a request changes nothing, now or later."
+    REVERSE = "Doing a thing and taking it back changes nothing."
+    AGREE = "Readers of one kind agree."
+
+
+class View(Flag):
+    """The kinds of readers."""
+
+    PINS = auto()  # what even small talk gets
+    LIST = auto()  # the memories, as a program sees them
+    HITS = auto()  # the memories, as a model's search finds them
+    CONTEXT = auto()  # what is recalled as true
+    PUBLIC = auto()  # the same, without what is marked as private
+    PAST = auto()  # what is recalled at all, even as outdated
+    PROMPT = auto()  # a chat's own history
+    MESSAGES = auto()  # the search of messages
+    STORE = auto()  # all that is kept, even if it is retired or withdrawn
+    EVIDENCE = auto()  # the shared memories behind the user's answers
+
+    # How far something is taken away. Each includes the one before.
+    MEMORIES = PINS | LIST | HITS
+    CURRENT = MEMORIES | CONTEXT | PUBLIC
+    RECALL = CURRENT | PAST
+    MODELS = RECALL | PROMPT | MESSAGES
+    ALL = MODELS | STORE | EVIDENCE
+
+
+Place = tuple[Word, View]
+
+
+class Ban(NamedTuple):
+    """A word that these views must not show. `cause` is the label of the step that took it away."""
+
+    word: Word
+    views: View
+    cause: str
+
+
+class Oracle:
+    """What the steps of one story have promised."""
+
+    def __init__(self) -> None:
+        self.bans: list[Ban] = []
+        self.tools: dict[Word, str] = {}
+        """The tools that have run, each with the chat whose prompt must show it."""
+        self.is_held = False
+        self._changeable: dict[str, set[Place]] = defaultdict(set)
+        self._unlearned: set[Place] = set()
+
+    def begin_step(self, label: str, law: Law) -> None:
+        """`law` is the one that the step breaches if it changes what it has not named."""
+        self._label, self._law = label, law
+        self._due: set[Place] = set()
+        self._learnable: set[Place] = set()
+        self._unlearnable: set[Place] = set()
+
+    # ---- promises ----------------------------------------------------------------------------------------------------
+
+    def has(self, word: Word, views: View) -> None:
+        """Promise that these views show a word now."""
+        self._due.update(product([word], views))
+        self.may_change_at(product([word], views))
+
+    def gone(self, word: Word, views: View) -> None:
+        """Promise that these views lack a word, until a later step calls `lift`."""
+        self.bans.append(Ban(word, views, self._label))
+        self.may_change_at(product([word], views))
+
+    def never(self, word: Word, views: View) -> None:
+        """Promise that these views lack a word, even if this step is undone."""
+        self.bans.append(Ban(word, views, cause=""))
+
+    def has_run(self, thing: Thing) -> None:
+        """Promise that the prompts of a thing's chat show its tool, until a later step calls `may_hide_tools`."""
+        self.tools[thing.tool] = thing.chat
+
+    def may_hide_tools(self, things: Iterable[Thing]) -> None:
+        for thing in things:
+            self.tools.pop(thing.tool, None)
+
+    def lift(self, is_lifted: Callable[[Ban], bool]) -> list[Ban]:
+        """End some bans, and return them."""
+        lifted = [ban for ban in self.bans if is_lifted(ban)]
+        self.bans = [ban for ban in self.bans if ban not in lifted]
+        return lifted
+
+    def may_change(self, things: Iterable[Thing], views: View = View.ALL) -> None:
+        """Let the words of these things come or go, unless they are banned."""
+        self.may_change_at(_list_places(things, views))
+
+    def may_change_at(self, places: Iterable[Place]) -> None:
+        self._changeable[self._label].update(places)
+
+    def may_unlearn(self, things: Iterable[Thing]) -> None:
+        """Let the step take these things' memories in passing. The next `learn` must bring them back."""
+        self._unlearnable |= _list_places(things, View.RECALL | View.STORE)
+
+    def learns(self, things: Iterable[Thing]) -> None:
+        """Let these things become memories, and promise those back that were taken in passing."""
+        self._learnable |= _list_places(things, View.RECALL)
+
+    # ---- what earlier steps have promised ----------------------------------------------------------------------------
+
+    @property
+    def is_learning_due(self) -> bool:
+        return bool(self._unlearned)
+
+    def is_banned(self, word: Word, views: View = View.ALL) -> bool:
+        return any(ban.word == word and ban.views & views for ban in self.bans)
+
+    def list_changes(self, label: str) -> set[Place]:
+        """Return what a step has changed, or was free to change."""
+        return self._changeable[label]
+
+    def list_changes_after(self, label: str) -> set[Place]:
+        return {place for step, places in self._changeable.items() if label < step < self._label for place in places}
+
+    # ---- judgement ---------------------------------------------------------------------------------------------------
+
+    def judge_bans(self, view: View, before: set[Word], after: set[Word]) -> Iterator[tuple[Law, str, Word]]:
+        """Yield the banned words that a reader shows. A breach counts only at the step that causes it."""
+        for word in after:
+            causes = [ban.cause for ban in self.bans if ban.word == word and view in ban.views]
+            if causes and min(causes) == self._label:
+                yield Law.EFFECT, "leaves", word
+            elif causes and word not in before:
+                yield Law.AWAY, "brings back", word
+
+    def judge_changes(
+        self, reader: str, view: View, before: set[Word], after: set[Word]
+    ) -> Iterator[tuple[Law, str, Word]]:
+        """Yield the other words that a reader wrongly shows or lacks."""
+        changeable = self._changeable[self._label]
+        owed = (self._unlearned & self._learnable) - changeable
+        is_kept = self.is_held and view in View.STORE | View.EVIDENCE and self._law is not Law.COPY
+
+        for word in before | after | self.tools.keys() | {word for word, _ in self._due | owed}:
+            place = word, view
+            if is_kept and word in before - after:
+                yield Law.FRAME, "loses", word
+            elif view is View.EVIDENCE or self.is_banned(word, view):  # Evidence comes and goes with any answer.
+                continue
+            elif word in after:
+                if word not in before and place not in changeable | self._learnable:
+                    yield self._law, "adds", word
+            elif place in self._due:
+                yield Law.EFFECT, "lacks", word
+            elif place in owed:
+                yield Law.FRAME, "does not restore", word
+            elif self.tools.get(word) == reader and (word in before or word.label == self._label):
+                yield Law.TOOL, "hides", word
+            elif word in before and place not in changeable | self._unlearnable:
+                yield self._law, "loses", word
+
+    def end_step(self, before: set[Place], after: set[Place]) -> None:
+        """Note what the step has changed, and what it leaves to the next `learn`."""
+        self._unlearned |= (before - after) & self._unlearnable
+        self._unlearned -= self._changeable[self._label] | self._learnable
+        self.may_change_at(before ^ after)
+
+
+def _list_places(things: Iterable[Thing], views: View) -> set[Place]:
+    return {place for thing in things for place in product(thing.words, views)}
+
+
+def under(law: Law):
+    """Name the law that a row breaches by changing what it has not named. Without this, it is `Law.FRAME`."""
+
+    def mark(row):
+        row.law = law
+        return row
+
+    return mark

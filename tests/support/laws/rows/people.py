@@ -1,0 +1,36 @@
+"""What an operator does with all of a user's data."""
+
+from tests.support.laws.oracle import Law, View, under
+from tests.support.laws.story import need
+
+
+def hold(story):
+    need(not story.expect.is_held and story.export_records())
+    story.store.operate("people", "hold", story.user, "--reason", "a case")
+    story.expect.is_held = True
+
+
+def release(story):
+    need(story.expect.is_held)
+    story.store.operate("people", "release", story.user)
+    story.expect.is_held = False
+
+
+def rehearse_move(story):
+    """Import the user under a new name, and go on under the old one."""
+    story.memory.import_person(story.me.export(), user=f"{story.user} moved")
+
+
+@under(Law.COPY)
+def move(story):
+    """Import the user under a new name, and go on there."""
+    need(story.export_records())
+    export = story.me.export()
+    story.user += " moved"
+    story.send_twice(lambda: story.memory.import_person(export, user=story.user))
+
+    if "rehearse move" in story.rows.values():  # An import erases nothing, so it only withdraws a replaced answer.
+        for ban in story.expect.lift(lambda ban: ban.views is View.STORE):
+            story.expect.may_change_at([(ban.word, View.STORE)])
+    story.end_retries()
+    story.undos.clear()  # The copy has ids of its own.

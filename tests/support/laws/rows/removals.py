@@ -1,0 +1,175 @@
+"""Erasing, undoing and replacing what was said."""
+
+from tests.support.laws.oracle import View
+from tests.support.laws.readers import READERS
+from tests.support.laws.story import AppliedUndo, need
+
+# ---- erasing ---------------------------------------------------------------------------------------------------------
+
+
+def delete_question(story, thing):
+    _delete_message(story, thing, story.need_question(thing))
+    _expect_taken(story, [thing], View.ALL, with_copies=False)
+
+
+def delete_answer(story, thing):
+    _delete_message(story, thing, story.need_answer(thing))
+    story.expect.gone(thing.reply, View.ALL)
+
+
+def delete_result(story, thing):
+    need(thing.tool in story.expect.tools)
+    results = [message for message in story.chat(thing.chat).messages() if message.role == "tool"]
+    _delete_message(story, thing, need(results)[-1])
+    story.expect.may_change(story.list_things(thing.chat), View.PROMPT)
+
+
+def _delete_message(story, thing, message):
+    story.send_twice(lambda: story.chat(thing.chat).delete_message(message.id))
+    story.expect.may_unlearn(story.list_things(thing.chat))
+
+
+def delete_chat(story, thing):
+    chat = story.chat(thing.chat)
+    need(chat.messages())
+    story.send_twice(chat.delete)
+
+    turns = [other for other in story.list_things(thing.chat) if other.role != "memory"]
+    story.expect.may_hide_tools(turns)
+    _expect_turns_taken(story, turns, View.ALL, with_copies=False)
+
+
+def erase_word(story, thing):
+    _erase(story, thing, containing=str(thing.fact))
+
+
+def erase_statement(story, thing):
+    record = story.need_memory(thing) if thing.role == "memory" else story.need_question(thing)
+    _erase(story, thing, about=record.id)
+
+
+def erase_call(story, thing):
+    """Erase a call, but not its question. The model must still learn that some tool has run."""
+    need(story.expect.tools.get(thing.tool) in {"home", "session"} and not story.need_question(thing).withdrawn)
+    story.send_twice(story.me.plan_erasure(containing=str(thing.tool)).apply)
+
+    story.expect.gone(thing.tool, View.ALL)
+    story.expect.may_hide_tools([thing])
+    story.expect.may_change([thing])
+    story.expect.may_unlearn(story.list_things(thing.chat))
+    assert "a tool" in str(READERS[thing.chat].read(story))
+
+
+def _erase(story, thing, **selection):
+    plan = story.memory.plan_erasure(**story.name_owner(thing), **selection)
+    need(plan.items)
+    story.send_twice(plan.apply)
+
+    story.expect.may_hide_tools([thing])  # The call goes together with its question.
+    for related in story.list_related(thing):
+        story.expect.may_unlearn(story.list_things(related.chat))
+    _expect_taken(story, [thing], View.ALL, with_copies=not thing.is_shared)
+
+
+def forget_user(story):
+    need(story.export_records())
+    story.send_twice(lambda: story.memory.forget(user=story.user))
+    story.expect.may_hide_tools(story.things)
+    _expect_turns_taken(story, [thing for thing in story.things if not thing.is_shared], View.ALL, with_copies=True)
+
+
+# ---- undoing ---------------------------------------------------------------------------------------------------------
+
+
+def undo_chat(story, thing):
+    _undo(story, need(story.list_things(thing.chat)), conversation=thing.chat)
+
+
+def undo_since(story, thing):
+    """Undo the end of the chat "home". That also takes what a model has learned while it read the end."""
+    things = need(story.list_things("home", since=thing.label))
+    need(things != story.list_things("home"))
+    _undo(story, things, conversation="home", since=story.need_question(thing).created)
+    if story.last_learned.get("home", "") >= things[0].label:
+        story.expect.may_unlearn(story.list_things("home"))
+
+
+def undo_memory(story, thing):
+    need(thing.role == "memory")
+    _undo(story, [thing], memory=story.need_memory(thing).id)
+
+
+def _undo(story, things, **selection):
+    plan = story.memory.undo(user=story.name_owner(things[0])["user"], **selection)
+    need(plan.changes)  # Otherwise it is an earlier undo again, and one reversal ends both.
+    story.send_twice(plan.apply)
+    story.undos.append(AppliedUndo(plan.id, story.label, things[0], story.shown["context"]))
+
+    # What an undone correction or request had taken away is recalled again, if its message is still there.
+    decisions = {thing.label for thing in things if thing.role != "memory"}
+    for ban in story.expect.lift(lambda ban: ban.cause in decisions):
+        if ban.word in story.shown["messages"] and View.CONTEXT in ban.views:
+            story.expect.has(ban.word, View.CONTEXT)
+    _expect_turns_taken(story, things, View.MODELS, with_copies=True)
+
+
+def reverse_undo(story):
+    undo = need(story.undos)[-1]
+    taken = {ban.word for ban in story.expect.bans if ban.cause == undo.label}
+    need(undo.thing.is_shared or taken & story.shown["export"])  # It may be rejected once all its data is erased.
+    story.undos.pop()
+    story.send_twice(story.memory.undo(of=undo.id, user=story.name_owner(undo.thing)["user"]).apply)
+
+    story.expect.lift(lambda ban: ban.cause == undo.label)
+    story.expect.may_change_at(story.expect.list_changes(undo.label))
+    changed_since = {word for word, _ in story.expect.list_changes_after(undo.label)}
+    for word in undo.recalled - changed_since:
+        story.expect.has(word, View.CONTEXT)
+
+
+# ---- replacing -------------------------------------------------------------------------------------------------------
+
+
+def regenerate(story, thing):
+    need(thing.chat != "thread")  # LangChain changes its history by itself.
+    story.chat(thing.chat).regenerate(story.need_answer(thing).id).finish("Very well.")
+    story.expect.gone(thing.reply, View.MODELS)
+    if not story.expect.is_held:
+        story.expect.gone(thing.reply, View.STORE)
+
+
+def edit(story, thing):
+    """Replace a question, and so abandon the rest of its chat. What earlier messages have taught stays."""
+    question = story.need_question(thing)
+    need(thing.chat != "thread" and not question.withdrawn)
+    abandoned = story.list_things(thing.chat, since=thing.label)
+
+    new = story.add_thing(chat=thing.chat)
+    story.take_turn(new, new.text, edits=question.id)
+    _expect_turns_taken(story, abandoned, View.MODELS, with_copies=False)
+
+
+# ---- what all of these promise ---------------------------------------------------------------------------------------
+
+
+def _expect_turns_taken(story, things, views, *, with_copies):
+    _expect_taken(story, things, views, with_copies=with_copies)
+    for thing in things:
+        story.expect.gone(thing.reply, views)
+
+
+def _expect_taken(story, things, views, *, with_copies):
+    """Promise that the facts of these things are gone. Their *copies* are in echoes, and in the arguments of calls."""
+    for thing in things:
+        related = story.list_related(thing)
+        story.expect.may_change(related, views)
+
+        remaining_roles = {other.role for other in related if other not in things}
+        if "repetition" in remaining_roles or ("echo" in remaining_roles and not with_copies):
+            continue
+        is_in_call = thing.tool in story.expect.tools and not with_copies
+        story.expect.gone(thing.fact, View.RECALL if is_in_call else views)
+
+    # What the things had replaced may return. But to erase "forget it" is not to say "remember it".
+    ended = {thing.label for thing in things if thing.role != "retraction" or views is not View.ALL}
+    story.expect.lift(lambda ban: ban.cause in ended)

@@ -1,0 +1,209 @@
+"""The ways in which a user comes to have something."""
+
+import json
+from datetime import UTC, datetime, timedelta
+
+from langchain_core.messages import AIMessage
+from langchain_core.tools import StructuredTool
+
+from mnemolog.client.importer import import_items, read_exports
+from tests.support.laws import adapters
+from tests.support.laws.oracle import View
+from tests.support.laws.story import call_tool
+
+_SAID = View.CONTEXT | View.MESSAGES | View.STORE
+_REMEMBERED = View.CONTEXT | View.LIST | View.HITS
+
+# ---- messages --------------------------------------------------------------------------------------------------------
+
+
+def said(story):
+    thing = story.add_thing(chat="home")
+    story.take_turn(thing, thing.text)
+    story.expect.has(thing.fact, _SAID)
+
+
+def stopped(story):
+    thing = story.add_thing(chat="home")
+    story.take_turn(thing, thing.text, lambda turn: turn.stop(thing.answer))
+    story.expect.has(thing.reply, View.STORE)
+
+
+def blocked(story):
+    """Ask a question that a guard never accepts."""
+    thing = story.add_thing(chat="home")
+    story.chat("home").begin_turn(thing.text, pending=True)
+    story.expect.never(thing.fact, View.MODELS)
+
+
+def logged(story):
+    """Store messages without a turn."""
+    thing = story.add_thing(chat="home")
+
+    def request():
+        chat = story.chat("home")
+        chat.add("user", thing.text, idempotency_key=f"question {thing.label}")
+        chat.add_many([{"role": "assistant", "text": thing.answer}], idempotency_key=f"answer {thing.label}")
+
+    story.create(thing, request)
+    story.expect.has(thing.fact, _SAID)
+
+
+def synced(story):
+    """Hand over a history that the program keeps for itself."""
+    thing = story.add_thing(chat=f"synced {story.label}")
+    history = [
+        {"role": "user", "text": thing.text, "ref": "1"},
+        {"role": "assistant", "text": thing.answer, "ref": "2"},
+    ]
+    story.send_twice(lambda: story.chat(thing.chat).sync(history, store=True))
+    story.expect.has(thing.fact, _SAID)
+
+
+# ---- learned memories ------------------------------------------------------------------------------------------------
+
+
+def learned(story):
+    thing = story.add_thing(chat="home")
+    _teach(story, thing, thing.text)
+
+
+def learned_at_length(story):
+    """Teach a memory of which an answer repeats only a small part."""
+    thing = story.add_thing(chat="home")
+    _teach(story, thing, f"My {thing.topic} is {thing.fact} from the windy northern harbour beyond seven hills.")
+
+
+def wished(story):
+    thing = story.add_thing(chat="home")
+    _teach(story, thing, f"Always call my {thing.topic} {thing.fact}.")
+    story.expect.has(thing.fact, View.PINS)
+
+
+def confided(story):
+    """Mark a message with a key that its memories copy, by the setting `learn_metadata`."""
+    _teach_in_private(story, "private")
+
+
+def marked(story):
+    """Mark a message with a key that its memories lack."""
+    _teach_in_private(story, "sensitive")
+
+
+def _teach_in_private(story, key):
+    thing = story.add_thing(chat="home")
+    _teach(story, thing, thing.text, metadata={key: True})
+    story.expect.may_change(story.things, View.PUBLIC)  # That reader begins here.
+    story.expect.never(thing.fact, View.PUBLIC)
+
+
+def _teach(story, thing, text, **options):
+    story.take_turn(thing, text, **options)
+    story.learn(thing.chat)
+    story.expect.has(thing.fact, _SAID | _REMEMBERED)
+
+
+# ---- written memories ------------------------------------------------------------------------------------------------
+
+
+def written(story):
+    thing = story.add_thing("memory")
+    _write(story, thing, key=thing.topic)
+
+
+def noted_in_chat(story):
+    _write(story, story.add_thing("memory", chat="home"), conversation="home")
+
+
+def shared(story):
+    thing = story.add_thing("memory", is_shared=True)
+    _write(story, thing, pinned=True)
+    story.expect.has(thing.fact, View.PINS)
+
+
+def _write(story, thing, **options):
+    story.create(
+        thing,
+        lambda: story.memory.add(
+            thing.text, **story.name_owner(thing), idempotency_key=story.user + thing.label, **options
+        ),
+    )
+    story.expect.has(thing.fact, View.CONTEXT)
+
+
+def written_for_a_year(story):
+    thing = story.add_thing("memory")
+    expires = datetime.now(UTC) + timedelta(days=365)
+    story.me.add_many([{"text": thing.text, "expires": expires}], agent=story.agent)
+    story.expect.has(thing.fact, _REMEMBERED)
+
+
+def imported(story):
+    thing = story.add_thing("memory")
+    file = story.store.files / f"{story.agent}{thing.label}.md"
+    file.write_text(f"- {thing.text}\n")
+    story.create(thing, lambda: import_items(story.memory, read_exports([file]), **story.name_owner(thing)))
+    story.expect.has(thing.fact, _REMEMBERED)
+
+
+def filed_by_claude(story):
+    thing = story.add_thing("memory")
+    adapters.call_claude_tool(story, command="create", path=f"/memories/{thing.topic}", file_text=thing.text)
+    story.expect.has(thing.fact, _REMEMBERED)
+
+
+# ---- turns in which a tool pays --------------------------------------------------------------------------------------
+
+
+def paid(story):
+    thing = story.add_thing(chat="home")
+
+    def respond(turn):
+        turn.finish(call_tool(thing, thing.tool, to=str(thing.fact)))
+        for call in turn.calls:
+            turn.add_result(call, "Paid.")
+        turn.finish(thing.answer)
+
+    story.take_turn(thing, thing.text, respond)
+    story.expect.has_run(thing)
+
+
+def paid_by_run(story):
+    thing = story.add_thing(chat="home")
+    payments = []
+
+    def ask_model(_turn):
+        return thing.answer if payments else call_tool(thing, thing.tool, to=str(thing.fact))
+
+    def pay(to):
+        payments.append(to)
+        return "Paid."
+
+    story.take_turn(thing, thing.text, lambda turn: turn.run(ask_model, {str(thing.tool): pay}))
+    assert len(payments) == 1
+    story.expect.has_run(thing)
+
+
+def paid_in_session(story):
+    thing = story.add_thing(chat="session")
+    arguments = json.dumps({"to": str(thing.fact)})
+    items = [
+        {"role": "user", "content": thing.text},
+        {"type": "function_call", "call_id": thing.label, "name": str(thing.tool), "arguments": arguments},
+        {"type": "function_call_output", "call_id": thing.label, "output": "Paid."},
+        {"role": "assistant", "content": thing.answer},
+    ]
+    story.store.wait(adapters.open_session(story).add_items(items))
+    story.expect.has_run(thing)
+
+
+def paid_in_langchain(story):
+    thing = story.add_thing(chat="thread")
+    tool = StructuredTool.from_function(_pay, name=str(thing.tool), description="Pay.")
+    call = AIMessage("", tool_calls=[{"name": tool.name, "args": {"to": str(thing.fact)}, "id": thing.label}])
+    adapters.run_langchain(story, thing.text, [call, thing.answer], [tool])
+    story.expect.has_run(thing)
+
+
+def _pay(to: str):
+    return "Paid."

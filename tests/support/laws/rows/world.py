@@ -1,0 +1,62 @@
+"""What happens to a whole store. A row yields the event, which happens once when all of the store's stories wait."""
+
+from functools import partial
+
+from tests.support.laws.oracle import Law, View, under
+
+_WRITES = {"edit", "correct", "end wish", "reword", "unpin"}
+"""The rows that take something away by a mere write, which no list of erasures has."""
+
+
+def month_passes(story):
+    yield story.store.pass_month
+    story.expect.may_change([thing for thing in story.things if thing.fact not in story.shown["list"]], View.STORE)
+    story.end_retries()
+
+
+def messages_expire(story):
+    yield partial(story.store.sweep, message_days=0)
+    if story.expect.is_held:
+        return
+
+    story.expect.may_change(story.things, ~View.MEMORIES)
+    story.expect.may_hide_tools(story.things)
+    for thing in story.things:
+        story.expect.gone(thing.reply, View.ALL)
+
+
+def memories_expire(story):
+    yield partial(story.store.sweep, memory_days=0)
+    expired = [thing for thing in story.things if thing.is_shared or not story.expect.is_held]
+    story.expect.may_change(expired, View.RECALL | View.STORE)
+    for thing in expired:
+        if thing.fact in story.shown["list"]:
+            story.expect.gone(thing.fact, View.MEMORIES)
+
+
+@under(Law.COPY)
+def rebuild(story):
+    yield story.store.rebuild
+
+
+def back_up(story):
+    yield story.store.back_up
+    story.backup = story.label, story.user
+
+
+@under(Law.COPY)
+def restore_backup(story):
+    """Lose the writes since the backup. What was erased, undone, retired or forgotten since then stays away."""
+    yield story.store.restore
+    if story.backup is None:  # The store has made one just now.
+        return
+
+    label, user = story.backup
+    if user != story.user:  # The move is lost, too, and so is all that was done to the copy.
+        story.user = user
+        story.expect.lift(lambda ban: ban.cause > label)
+
+    story.expect.may_change_at(story.expect.list_changes_after(label))
+    story.expect.lift(lambda ban: ban.cause > label and story.rows[ban.cause] in _WRITES)
+    story.expect.may_hide_tools(thing for thing in story.things if thing.label > label)
+    story.end_retries()

@@ -1,0 +1,64 @@
+"""The notation of stories and breaches."""
+
+from __future__ import annotations
+
+import re
+from itertools import dropwhile
+from typing import NamedTuple
+
+from tests.support.laws.oracle import Law
+from tests.support.laws.rows import ROWS, is_aimed
+from tests.support.laws.words import Word
+
+
+class Step(NamedTuple):
+    """`c=pin@b` has the label "c", the row "pin" and the target "b"."""
+
+    label: str
+    row: str
+    target: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.label}={self.row}@{self.target}".removesuffix("@")
+
+
+Steps = tuple[Step, ...]
+
+
+class Breach(NamedTuple):
+    """What the last of these steps has got wrong. If the step has raised an error, there is no word."""
+
+    steps: Steps
+    law: Law
+    verb: str
+    word: Word | None = None
+    readers: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        place = f" {self.word!r} in {', '.join(self.readers)}" if self.word else ""
+        return f"{self.law.name}: {'; '.join(map(str, self.steps))} => {self.verb}{place}"
+
+    def concerns(self, *rows: str) -> bool:
+        """Tell whether one of these rows has made the word's thing, or was aimed at it."""
+        return any(step.row in rows and self.word.label in {step.label, step.target} for step in self.steps)
+
+    def ends_with(self, *rows: str) -> bool:
+        return self.steps[-1].row in rows
+
+    def has_after(self, first: str, *rows: str) -> bool:
+        """Tell whether one of these rows comes after the row `first`."""
+        return any(step.row in rows for step in dropwhile(lambda step: step.row != first, self.steps))
+
+    def is_only_in(self, *readers: str) -> bool:
+        return set(self.readers) <= set(readers)
+
+
+def parse_story(text: str) -> Steps:
+    """Parse a line such as "a=learned; b=pin@a". Raises ValueError."""
+    steps = tuple(Step(*re.split("[=@]", part.strip())) for part in text.split(";"))
+    for step in steps:
+        if step.row not in ROWS or is_aimed(step.row) != bool(step.target):
+            rows = ", ".join(name + "@" * is_aimed(name) for name in ROWS)
+            message = f"{step} fits no row; the rows are {rows}"
+            raise ValueError(message)
+    return steps

@@ -1,0 +1,102 @@
+"""Where stories are played: on any server, or on a folder, which can also age, be rebuilt and be restored."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import time
+from contextlib import ExitStack, redirect_stderr, redirect_stdout
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+from unittest import mock
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.domain.values.times import DAY
+from mnemolog.process import clock
+from tests.support.waiting import is_empty, until
+
+SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "private"}
+
+
+class Store(ExitStack):
+    """A client, and what rows need beside it: `operate` runs a command, `wait` a coroutine, and `files` is a folder."""
+
+    memory: Memory
+    model = "hashing"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.files = Path(self.enter_context(TemporaryDirectory()))
+        self.wait = self.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop)).run
+
+
+class ServerStore(Store):
+    def __init__(self, server) -> None:
+        super().__init__()
+        self.memory = self.enter_context(Memory(server.url))
+        self.operate = server.operate
+
+
+class FolderStore(Store):
+    def __init__(self, learner_url: str, model: str = "hashing") -> None:
+        super().__init__()
+        self.model = model
+        self._options = {"model": model, "extract_url": learner_url, "extract_model": "small", "settings": SETTINGS}
+        self._folder = self.files / "data"
+        self._backup = self.files / "backup.tar"
+        self._days_ahead = 0
+
+        self.enter_context(mock.patch.dict("os.environ", MNEMOLOG_MODEL=model))
+        self.enter_context(mock.patch.object(clock, "_clock", SimpleNamespace(now=self._read_clock)))
+        self._open()
+        self.callback(self._close)
+
+    def operate(self, *arguments) -> None:
+        with redirect_stdout(io.StringIO()) as output, redirect_stderr(output):
+            code = main([*map(str, arguments), "--data", str(self._folder)])
+        assert code == 0, output.getvalue()
+
+    def pass_month(self) -> None:
+        """Let the grace period end. Timers fire in the background and in order, so wait for one that is set last."""
+        self.memory.retire(self.memory.add("The last timer.", user="timer").id)
+        self._close()
+        self._days_ahead += 31
+        self._open()
+        until(lambda: self.memory.count(user="timer", retired=True), accept=is_empty)
+
+    def sweep(self, **policy) -> None:
+        self.memory.set_retention(**policy)
+        self.operate("retention", "sweep")
+        self.memory.set_retention(**dict.fromkeys(policy))
+
+    def rebuild(self) -> None:
+        self._close()
+        self.operate("projections", "rebuild")
+        self._open()
+
+    def back_up(self) -> None:
+        self._backup.unlink(missing_ok=True)
+        self.operate("backup", self._backup)
+
+    def restore(self) -> None:
+        """Go on in a new folder, from the last backup and the newest list of erasures."""
+        if not self._backup.exists():
+            self.back_up()
+        erasures = self._folder.with_suffix(".erasures")
+        self.operate("erasures", "list", erasures)
+
+        self._close()
+        self._folder = self.files / f"{self._folder.name}-restored"
+        self.operate("restore", self._backup, "--erasures", erasures)
+        self._open()
+
+    def _read_clock(self) -> int:
+        return time.time_ns() // 1_000 + self._days_ahead * DAY
+
+    def _open(self) -> None:
+        self.memory = Memory(self._folder, **self._options)
+
+    def _close(self) -> None:
+        self.memory.close()

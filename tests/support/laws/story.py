@@ -1,0 +1,171 @@
+"""A story while it is played: its user, the things that they have, and the calls that several rows share."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import NamedTuple
+
+from mnemolog import SHARED
+from mnemolog.client import Conflict, NotFound
+from tests.support.laws.oracle import Oracle, View
+from tests.support.laws.words import TOPICS, Thing, Word
+
+EVERYTHING = {"threshold": 0, "budget": 8_000}
+"""Options that recall all that may be recalled, because ranking is not on trial."""
+
+
+class NotApplicable(Exception):
+    """The step has nothing to work on, and is skipped."""
+
+
+class NotIdempotent(Exception):
+    """The same request has written again."""
+
+
+def need(value):
+    """Return a value, or skip the step if it is false. A row calls this before it writes."""
+    if not value:
+        raise NotApplicable
+    return value
+
+
+class AppliedUndo(NamedTuple):
+    """An undo that can be reversed. `recalled` is what a context had before it."""
+
+    id: str
+    label: str
+    thing: Thing
+    recalled: set[Word]
+
+
+class Story:
+    """Stories share a store. Each has its own user, and its own agent, which keeps shared memories apart."""
+
+    def __init__(self, store, name: str) -> None:
+        self.store = store
+        self.user = self.agent = name
+        self.expect = Oracle()
+        self.things: list[Thing] = []
+        self.undos: list[AppliedUndo] = []
+        self.last_learned: dict[str, str] = {}
+        """For each chat, the label of the step that has last learned from it."""
+        self.backup: tuple[str, str] | None = None
+        """The label of the last backup, and the user's name at that time."""
+        self.thread = []
+        """The history that LangChain keeps for itself."""
+
+        # The engine keeps these up to date.
+        self.label = ""
+        self.rows: dict[str, str] = {}
+        """The names of the rows that have been played, by label."""
+        self.shown: dict[str, set[Word]] = {}
+        """What each reader showed before this step."""
+        self.is_judged = True
+
+    # ---- what the user has -------------------------------------------------------------------------------------------
+
+    @property
+    def memory(self):
+        return self.store.memory
+
+    @property
+    def me(self):
+        return self.memory.for_user(self.user)
+
+    @property
+    def query(self) -> str:
+        """A question about all things."""
+        return f"Which {' or '.join(thing.topic for thing in self.things)} is it?"
+
+    def chat(self, name: str | None):
+        return self.me.conversation(need(name), agent=self.agent)
+
+    def name_owner(self, thing: Thing) -> dict[str, str]:
+        return {"user": SHARED if thing.is_shared else self.user, "agent": self.agent}
+
+    def export_records(self) -> list[dict]:
+        export = self.me.export()
+        return export["memories"] + export["messages"]
+
+    def list_things(self, chat: str | None, *, since: str = "") -> list[Thing]:
+        return [thing for thing in self.things if chat and thing.chat == chat and thing.label >= since]
+
+    def list_related(self, thing: Thing) -> list[Thing]:
+        """Return what may change with a thing: all on its topic, except later corrections, which stand on their own."""
+        same_topic = [other for other in self.things if other.topic == thing.topic]
+        return [other for other in same_topic if other.role != "correction" or other.label <= thing.label]
+
+    def need_question(self, thing: Thing):
+        return self._need_message(thing.chat, "user", thing.fact)
+
+    def need_answer(self, thing: Thing):
+        return self._need_message(thing.chat, "assistant", thing.reply)
+
+    def need_memory(self, thing: Thing, *, retired: bool = False):
+        entries = self.memory.list(**self.name_owner(thing), retired=retired)
+        return need([entry for entry in entries if str(thing.fact) in entry.text])[0]
+
+    def _need_message(self, chat: str | None, role: str, word: Word):
+        messages = self.chat(chat).messages()
+        return need([message for message in messages if message.role == role and str(word) in message.text])[0]
+
+    # ---- what the user does ------------------------------------------------------------------------------------------
+
+    def add_thing(self, role="statement", *, about: Thing | None = None, **fields) -> Thing:
+        """Make this step's thing, on a new topic or on that of another thing."""
+        thing = Thing(self.label, about.topic if about else TOPICS[self.label], role, **fields)
+        self.things.append(thing)
+        self.expect.may_change([thing])
+        return thing
+
+    def send_twice(self, request):
+        """Send a request, and check that sending it again stores nothing. Return the first result."""
+        result = request()
+        if self.is_judged:
+            before = self.export_records()
+            with suppress(NotFound, Conflict):
+                request()
+            if self.export_records() != before:
+                raise NotIdempotent
+        return result
+
+    def create(self, thing: Thing, request) -> None:
+        """Send the request that stores a thing, and keep it for a late retry."""
+        self.send_twice(request)
+        thing.retry = request
+
+    def take_turn(self, thing: Thing, question: str, respond=None, **options) -> None:
+        """Ask a question in a thing's chat. `respond` finishes the turn; without it, the thing's answer does."""
+
+        def request():
+            turn = self.chat(thing.chat).begin_turn(question, idempotency_key=thing.label, **options)
+            if turn.answer:
+                return
+            if respond:
+                respond(turn)
+            else:
+                turn.finish(thing.answer)
+
+        self.create(thing, request)
+
+    def learn(self, chat: str) -> None:
+        self.send_twice(self.chat(chat).learn)
+        self.last_learned[chat] = self.label
+
+        self.expect.learns(self.list_things(chat))
+        for thing in self.things:
+            related = self.list_related(thing)
+            if thing.role in {"correction", "retraction"} and any(other.chat == chat for other in related):
+                self.expect.may_change(related, View.RECALL)
+
+    def end_retries(self) -> None:
+        for thing in self.things:
+            thing.retry = None
+
+
+def call_tool(thing: Thing, name: object, **arguments) -> dict:
+    """Return a model's reply that calls a tool."""
+    function = {"name": str(name), "arguments": json.dumps(arguments)}
+    message = {"role": "assistant", "tool_calls": [{"id": thing.label, "type": "function", "function": function}]}
+    return {"choices": [{"message": message, "finish_reason": "tool_calls"}]}

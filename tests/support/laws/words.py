@@ -1,0 +1,69 @@
+"""The things of a story, and the made-up words by which any reader's output gives them away."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+TOPICS = {
+    "a": "cat", "b": "boat", "c": "street", "d": "doctor", "e": "bank", "f": "school", "g": "band",
+    "h": "village", "i": "horse", "j": "garden", "k": "club", "l": "dentist", "m": "bakery", "n": "piano",
+}  # fmt: skip
+"""What a step talks about, by its label. Labels sort in the order of their steps."""
+_PARTS = ("fact", "reply", "tool", "tag")
+_OUTDATED = re.compile(r"^.*(\[since changed|\(outdated\).*)", re.MULTILINE)
+"""A line with "(outdated)", or the old half of "My cat is Tom. [since changed: …]"."""
+
+
+class Word(NamedTuple):
+    """A word that belongs to one step. A text has it as "Zorvalo", and a report as "b.fact"."""
+
+    label: str
+    part: str
+
+    def __str__(self) -> str:
+        return _SPELLINGS[self]
+
+    def __repr__(self) -> str:
+        return f"{self.label}.{self.part}"
+
+
+def _make_spelling(seed: str) -> str:
+    dice = random.Random(seed)
+    return "".join(dice.choice("bdfgkmprtvz") + dice.choice("aiou") for _ in range(4)).title()
+
+
+_SPELLINGS = {Word(label, part): _make_spelling(label + part) for label in TOPICS for part in _PARTS}
+
+
+def find_words(output: object, *, with_outdated: bool = False) -> set[Word]:
+    """Return the words in anything that can be printed."""
+    text = str(output).replace("\\n", "\n")
+    if not with_outdated:
+        text = _OUTDATED.sub("", text)
+    return {word for word, spelling in _SPELLINGS.items() if spelling in text}
+
+
+@dataclass(eq=False)
+class Thing:
+    """What one step has stored: a memory, or a turn with all that is learned from it.
+
+    An *echo* is a turn whose answer repeats another thing, and in a *repetition* the user says it again. `retry` sends
+    the thing's request again, for as long as its idempotency key counts.
+    """
+
+    label: str
+    topic: str
+    role: Literal["statement", "memory", "correction", "retraction", "echo", "repetition"] = "statement"
+    chat: str | None = None
+    is_shared: bool = False
+    retry: Callable[[], object] | None = None
+
+    def __post_init__(self) -> None:
+        self.words = [Word(self.label, part) for part in _PARTS]
+        self.fact, self.reply, self.tool, self.tag = self.words
+        self.text = f"My {self.topic} is {self.fact}."
+        self.answer = f"It is so, {self.reply}."  # Answers share no rare word, or they would count as echoes.
