@@ -9,6 +9,7 @@ import re
 import secrets
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import partial
 
@@ -42,7 +43,7 @@ class Leavers:
 
     def __init__(self, deployment, load):
         self._cluster = deployment.cluster
-        self._url = deployment.gateways[1].url
+        self._http = httpx.Client(base_url=deployment.gateways[1].url, timeout=TIMEOUT, trust_env=False)
         self._load = load
         names = [f"leaver-{uuid.uuid4().hex}" for _ in range(100)]
         partitions = self._cluster.partitions
@@ -62,13 +63,19 @@ class Leavers:
 
     def erase(self):
         """Erase them, and have the verdict check that they stay erased."""
-        for name in self.names:
-            erase = partial(self.request, "DELETE", f"/people/{name}", headers={"idempotency-key": name})
-            until(erase, _LOOK, accept=lambda answer: answer["done"])
+
+        def erase_one(name):
+            until(lambda: self.request("DELETE", f"/people/{name}", headers={"idempotency-key": name})["done"], _LOOK)
+
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(erase_one, self.names))
         self._load.leavers += self.names
 
+    def close(self):
+        self._http.close()
+
     def request(self, method, path, **options):
-        send = partial(httpx.request, method, self._url + path, timeout=TIMEOUT, trust_env=False, **options)
+        send = partial(self._http.request, method, path, **options)
         return until(send, _LOOK, accept=lambda answer: answer.status_code not in {503, 504}).raise_for_status().json()
 
 
@@ -82,6 +89,7 @@ def _cut_off(deployment, load, path, *, late=False):
         leavers.erase()
     finally:
         path.heal()
+        leavers.close()
 
 
 def _time(condition, otherwise, since=None):
@@ -108,10 +116,11 @@ def cut_gateway(role, server, deployment, load, *, late):
     path = deployment.reroute_gateway(server)
     chat = Chat(deployment)
 
-    def works():
-        return chat.post("/memories", text="Is allergic to peanuts.").is_success and chat.searches_by_meaning()
+    def time_recovery():
+        seconds = _time(lambda: chat.post("/memories", text="Likes peanuts.").is_success, f"the {role} takes no write")
+        return seconds + _time(chat.searches_by_meaning, f"the {role} does not search by meaning")
 
-    until(works, _LOOK)
+    time_recovery()
     with _cut_off(deployment, load, path, late=late) as leavers:
         discarded_at = time.monotonic() + _DISCARD_SECONDS
         status = chat.post("/memories", user=leavers.names[0], text="Has asthma.").status_code
@@ -119,7 +128,7 @@ def cut_gateway(role, server, deployment, load, *, late):
         status = chat.ask("context").status_code
         assert status == (503 if server == "redis" else 200), f"a context got {status}"
         time.sleep(max(0, discarded_at - time.monotonic()))
-    return _time(works, f"the {role} does not work again")
+    return time_recovery()
 
 
 def cut_retention(role, server, deployment, load, *, late):
@@ -131,7 +140,11 @@ def cut_retention(role, server, deployment, load, *, late):
             leavers.request("POST", "/memories", json={"user": name, "text": "Rows."})
             asyncio.run(_request_erasure(deployment.cluster, name))
             time.sleep(_OUTAGE_SECONDS)
-        return _time(lambda: not leavers.request("GET", f"/memories?user={name}")["items"], "retention erases nothing")
+
+        read = partial(
+            httpx.get, f"{deployment.gateways[1].url}/memories?user={name}", timeout=TIMEOUT, trust_env=False
+        )
+        return _time(lambda: read().json().get("items") == [], "retention erases nothing")
 
 
 async def _request_erasure(cluster, user):
