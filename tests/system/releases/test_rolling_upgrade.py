@@ -32,9 +32,10 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-LAST_RELEASE = "049be9c5"
-WITH_QDRANT = (LAST_RELEASE, "98a79b85", "a7fbf969", "38f171e3")
-"""0.5.0, 0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
+LAST_RELEASE = "f97b024b"
+WITH_TURNS = (LAST_RELEASE, "049be9c5")
+WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
+"""0.6.0, 0.5.0, 0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -149,7 +150,7 @@ def publish_message(cluster, event_id, role, **fields):
 
 
 def undo_published_question(cluster, url):
-    """Leave a withdrawn question in the old snapshot, and a late reply that the old sequencer lets stand."""
+    """Leave a withdrawn question in the old snapshot, and a late reply that only 0.5.0 lets stand."""
     publish_message(cluster, "question", "user")
     with Memory(url) as memory:
         until(memory.conversation("chat", user="una").messages)
@@ -158,21 +159,21 @@ def undo_published_question(cluster, url):
     return undone.id
 
 
-def check_late_reply(cluster, url, undo):
-    """A reply to that question now joins its undo, which only the migration of the snapshot can have told."""
+def check_late_reply(cluster, url, undo, commit):
+    """A reply to that question now joins its undo, which only the migrated snapshot can have told."""
     publish_message(cluster, "after", "assistant", question="question")
     with Memory(url) as memory:
         chat = memory.conversation("chat", user="una")
         assert [message.withdrawn for message in until(lambda: chat.messages()[2:] and chat.messages())] == [
             True,
-            False,
+            commit == LAST_RELEASE,
             True,
         ]
         memory.undo(of=undo, user="una").apply()
         assert [message.text for message in chat.messages(withdrawn=False)] == ["question", "before", "after"]
 
 
-def start_agent(stack, url, old):
+def start_agent(stack, url, old, commit):
     """Start the old release's agent. Return a function that stops it, and checks its turns and a late reply."""
     cluster = stack.cluster
     undo = undo_published_question(cluster, url)
@@ -188,8 +189,9 @@ def start_agent(stack, url, old):
             chat = memory.conversation("shop", user="pia")
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
 
-        assert any("the snapshot is migrated" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
-        check_late_reply(cluster, url, undo)
+        if commit != LAST_RELEASE:  # Without learned memories, its snapshot lacks nothing.
+            assert any("the snapshot is migrated" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
+        check_late_reply(cluster, url, undo, commit)
 
     return check
 
@@ -279,7 +281,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         command = [sys.executable, "-c", CLIENT, url]
         client = stack.enter_context(subprocess.Popen(command, cwd=old, stdin=subprocess.PIPE, stdout=output))
         stack.callback(client.kill)
-        check_agent = start_agent(stack, url, old) if commit == LAST_RELEASE else None
+        check_agent = start_agent(stack, url, old, commit) if commit in WITH_TURNS else None
 
         def let_client_work():
             count = len(acknowledged.read_text().split())
@@ -314,7 +316,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         if commit in WITH_QDRANT:
             assert_nothing_is_replayed(stack, after["router"])
-        if commit in {LAST_RELEASE, "98a79b85", "a7fbf969"}:
+        if commit in {*WITH_TURNS, "98a79b85", "a7fbf969"}:
             assert_nothing_is_rebuilt(stack, before, after)
         if check_agent:
             check_agent()
