@@ -1,0 +1,32 @@
+"""The errors that the reference says to import catch those of a publisher, too."""
+
+import re
+import socket
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Publisher, client, producers
+
+pytestmark = pytest.mark.unit
+REFERENCE = Path(__file__).parents[3] / "docs/reference/python.md"
+
+
+def test_the_clients_class_catches_a_publishers_outage():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        with pytest.raises(client.Unavailable) as caught:
+            Publisher(f"http://127.0.0.1:{reserved.getsockname()[1]}", token="made-up")
+    assert isinstance(caught.value, producers.PublishError)
+
+
+def test_each_error_of_a_publisher_is_caught_by_the_class_that_the_reference_names():
+    tables = REFERENCE.read_text("utf-8").split("\n## Errors\n")[1].split("### Errors of a publisher")
+    documented = {
+        name: getattr(package, name)
+        for package, table in zip((client, producers), tables, strict=True)
+        for name in re.findall(r"^\| `(\w+)`", table, re.MULTILINE)
+    }
+
+    for error in (*producers.PublishError.__subclasses__(), producers.NotPublished):
+        assert issubclass(error, documented[error.__name__])
