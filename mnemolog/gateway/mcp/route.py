@@ -23,6 +23,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.gateway import parsing
 from mnemolog.gateway.auth import resource
 from mnemolog.gateway.call import Call
+from mnemolog.gateway.mcp.versions import explain_old_mcp
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.context import Context
@@ -57,7 +58,7 @@ class _Owner(RequestModel):
 async def answer_message(call: Call) -> Response:
     """Handle one MCP message for the user and the agent that the URL or the credential names.
 
-    Raises Problem for an invalid `retire`, or if the MCP package is not installed.
+    Raises Problem for an invalid `retire`, or if the MCP package is missing or too old.
     """
     _check_origin(call)
     query = parsing.query(call.request)
@@ -104,6 +105,9 @@ def _check_origin(call: Call) -> None:
 
 @cache
 def _create_server(*, retire: bool) -> MCPServer[Any]:
+    if reason := explain_old_mcp():
+        raise Problem(Failure.AWAY, reason)
+
     from mnemolog.gateway.mcp import tools
 
     server = tools.server(_find_connection, retire=retire)
