@@ -39,7 +39,7 @@ help: ## List the targets
 	sed -n 's/^\([a-z][a-z-]*\):.*## \(.*\)$$/\1	\2/p' $(firstword $(MAKEFILE_LIST)) | \
 	while IFS='	' read -r target text; do printf '  %s%-16s%s %s\n' "$$bold" "$$target" "$$plain" "$$text"; done
 
-demo: $(SERVER) ## Watch the story: sessions, a conflict, memories, a search by meaning, the log behind it
+demo: $(SERVER) ## Watch the story: a published turn, a conflict, recall, a kill -9, a replay, an erasure
 	@$(PY) -m mnemolog.runtime.cli demo $(ARGS)
 
 serve: $(SERVER) ## Start the embedded server (HOST=127.0.0.1 PORT=8080 DATA=./mnemolog-data)

@@ -1,6 +1,7 @@
-"""`mnemolog demo --url` leaves nothing in a deployment that is kept, and takes nothing from it."""
+"""`mnemolog demo` tells its story. It leaves nothing in a deployment that is kept, and takes nothing from it."""
 
 import json
+import re
 import subprocess
 import sys
 
@@ -13,13 +14,28 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
-WORDS = [b"peanuts", b"lemon cake", b"Where is my order", b"Customer support", b"Wolves hunt deer"]
+WORDS = [b"peanuts", b"lives in Oslo", b"Where is my order", b"Customer support", b"Wolves hunt deer"]
 FAILING_DEMO = """
 import sys
-from mnemolog.cli import demo, main
-demo._show_search = lambda *_: sys.exit(3)
+from mnemolog.cli import main
+from mnemolog.cli.demo.story import Story
+Story.show_past = lambda *_: sys.exit(3)
 main.main(sys.argv[1:])
 """
+
+
+def test_the_story_on_a_folder(monkeypatch):
+    monkeypatch.delenv("MNEMOLOG_MODEL", raising=False)
+
+    _, numbers, conflict, recall, crash, past, erasure, sdks = re.split(r"\n\d\. ", run("demo"))[1:]
+
+    assert re.findall(r"(\d)  (\w+)", numbers) == [("0", "user"), ("1", "assistant"), ("2", "tool"), ("3", "assistant")]
+    assert "Narvik: rejected" in conflict
+    assert "- My daughter is allergic" in recall
+    assert crash.count("2 memories, and 4 messages") == 2
+    assert '"content":"Ann lives in Oslo."' in past
+    assert (erasure.count("tombstone "), "Oslo" in erasure) == (2, False)
+    assert "finds 'Clouds block sunlight'" in sdks
 
 
 @pytest.mark.parametrize(
@@ -54,6 +70,6 @@ def test_kafkas_views_keep_nothing_of_the_demo(kafka, redis, tmp_path):
 
         output = stack.run("demo", "--url", str(gateway.wait_ready().http.base_url))
 
-        assert "kept 5 memories" in output
+        assert "stores 3 memories" in output
         assert [json.loads(stack.run(kind, "list", "--json")) for kind in ("tokens", "clients")] == [[], []]
         until(lambda: not judge.search_redis(redis.url, WORDS), pause=0.5)

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.cli.main import main
+from mnemolog.cli.demo.sdks import show_sdks
 
 pytestmark = pytest.mark.unit
 
 DEMO = """
 import signal, sys, time
 from mnemolog.cli.main import main
-from mnemolog.cli import demo
+from mnemolog.cli.demo import command as demo
 
 class Server:
     url = "http://127.0.0.1:1"
@@ -35,8 +35,7 @@ def wait(*_):
     time.sleep(60)
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs begin with it ignored
-demo.ServerProcess, demo._import_sdks, demo._show_recall, demo._say = Server, lambda: None, wait, lambda _: None
-demo._note = demo._say
+demo.ServerProcess, demo._open_story, demo.print_heading = Server, wait, lambda _: None
 sys.exit(main(["demo"]))
 """
 
@@ -55,8 +54,7 @@ def test_a_signal_stops_its_server(told: signal.Signals, code: int, when: str) -
 
 def test_without_the_sdks_it_says_how_to_install_the_tested_ones(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "sap_cloud_sdk.agent_memory", None)
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # so that what the demo sets is taken back
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))
-    assert main(["demo"]) == 1
-    assert f"pip install {' '.join(project['dependency-groups']['sdks'])}\n" in capsys.readouterr().err
+    show_sdks(None)
+    assert f"pip install {' '.join(project['dependency-groups']['sdks'])}\n" in capsys.readouterr().out

@@ -1,0 +1,1 @@
+"""`mnemolog demo`: the story of the pipeline, told on a real server."""

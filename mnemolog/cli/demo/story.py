@@ -1,0 +1,188 @@
+"""The steps of the demo, which are the same on a folder and on Kafka. Every printed result comes from the server."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterable
+from itertools import count
+from typing import TypeVar
+
+from mnemolog.client import Memory
+from mnemolog.consumers import Erasure, Tombstone
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
+from mnemolog.domain.values.times import to_text
+from mnemolog.process.server_process import run
+from mnemolog.producers import Publisher
+
+USER = "ann"
+TIMEOUT_SECONDS = 120.0
+_CHAT = "shop"
+_QUESTION = "Where does my order go?"
+_POLL_SECONDS = 0.1
+_Found = TypeVar("_Found")
+
+
+class Story:
+    """Two agents, `shop` and `crm`, publish events about one user, and `memory` reads the result.
+
+    `options` lead the command line to the log. Every step raises MnemologError if it fails.
+    """
+
+    def __init__(self, memory: Memory, shop: Publisher, crm: Publisher, *options: str) -> None:
+        self._memory = memory
+        self._shop = shop
+        self._crm = crm
+        self._options = options
+        self._chat = memory.conversation(_CHAT, user=USER)
+        self._numbers = count(1)
+
+    def begin_step(self, title: str) -> None:
+        """Print the heading of the next step."""
+        print_heading(f"{next(self._numbers)}. {title}")
+
+    def show_pipeline(self) -> Landed:
+        """Show a published turn, its numbers, a conflict and recall. Return the first fact of the user's address."""
+        home = self._publish_turn()
+        self._show_numbers()
+        self._show_conflict(home)
+        self._show_recall()
+        return home
+
+    def _publish_turn(self) -> Landed:
+        self.begin_step("An agent publishes a pinned memory, and then a turn with a tool call")
+        written = _publish_home(self._shop, "Oslo", expected=0)
+        if isinstance(written, Rejected):
+            raise Unavailable(written.detail)
+
+        items = _wait_for(lambda: self._chat.context(_QUESTION).items)
+        print_note(f"Ann asks {_QUESTION!r}, and the agent's context has {items[0].text!r}")
+
+        call = {"id": "c1", "function": {"name": "track", "arguments": '{"order": 7}'}}
+        replies = {
+            "q1-call": {"role": "assistant", "content": None, "tool_calls": [call]},
+            "q1-result": {"role": "tool", "tool_call_id": "c1", "content": {"parcel": "ZX81"}},
+            "q1-answer": {"role": "assistant", "content": "Parcel ZX81 goes to Oslo."},
+        }
+        names = {"user": USER, "conversation": _CHAT}
+        question = {"role": "user", "content": _QUESTION}
+        self._shop.publish("conversations.add.v1", {**names, "messages": [question]}, key="q1")
+        for key, reply in replies.items():
+            data = {**names, "question": "q1", "given": items, "messages": [reply]}
+            self._shop.publish("conversations.add.v1", data, key=key)
+        self._shop.flush()
+
+        print_note("It publishes four events: the question, the call, its result and the answer.")
+        return written.facts[0]
+
+    def _show_numbers(self) -> None:
+        self.begin_step("The sequencer numbers the events, and a projection serves them in order")
+        _wait_for(lambda: any("Oslo" in message.text for message in self._chat.messages()))
+
+        for message in self._chat.messages():
+            calls = [f"{call.name}({call.arguments})" for call in message.calls]
+            print_note(f"{message.number}  {message.role:<9}  {message.text or ', '.join(calls)}")
+
+    def _show_conflict(self, home: Landed) -> None:
+        self.begin_step(f"Two agents have read version {home.memory_version} of that memory, and both change it")
+        for name, writer, town in (("first", self._crm, "Bergen"), ("second", self._shop, "Narvik")):
+            match _publish_home(writer, town, expected=home.memory_version):
+                case Accepted(facts=facts):
+                    print_note(f"The {name} writes {town}: accepted as version {facts[0].memory_version}")
+                case Rejected(reason=reason):
+                    print_note(f"The {name} writes {town}: rejected, {reason}")
+
+        _wait_for(lambda: any(entry.version > 1 for entry in self._memory.list(user=USER)))
+
+    def _show_recall(self) -> None:
+        self.begin_step("A new chat recalls an earlier one by meaning")
+        statement, question = "My daughter is allergic to peanuts.", "Which snacks are safe for the kids?"
+        self._memory.conversation("monday", user=USER).add("user", statement)
+        print_note(f"On Monday, Ann says {statement!r}")
+
+        context = self._memory.conversation("friday", user=USER).context(question)
+        print_note(f"On Friday, she asks {question!r} The prompt gets:")
+        for item in context.items:
+            print_note(f"- {item.text}")
+
+    def show_crash(self, kill_and_restart: Callable[[], None]) -> None:
+        """Show that a write survives a kill that follows its acknowledgement at once."""
+        self.begin_step("A kill -9 loses nothing")
+        self._memory.add("Ann prefers morning deliveries.", user=USER)
+        before = self._describe_data()
+        kill_and_restart()
+
+        print_note(f"Before the kill, just after a write: {before}")
+        print_note(f"After the restart:                   {self._describe_data()}")
+
+    def show_past(self, home: Landed) -> None:
+        """Show the memory as it was when the answer was given it."""
+        self.begin_step("A replay of the log shows the past")
+        for item in self._memory.given(self._chat.messages()[-1].id):
+            print_note(f"The answer was given {item.text!r}, which now reads {item.current_text!r}")
+        self._replay(home)
+
+    def show_erasure(self, home: Landed, read_log: Callable[[], Iterable[object]] | None) -> None:
+        """Erase the user, and show what is left. `read_log` yields the log's records as a consumer decodes them."""
+        self.begin_step("Ann is forgotten, which leaves tombstones in the log")
+        self._memory.forget(user=USER)
+        print_note(f"She now has {self._describe_data()}.")
+
+        if read_log:
+            for key in _wait_for(lambda: _find_tombstones(read_log(), home)):
+                print_note(f"tombstone {key}")
+
+        print_note("The same replay shows that the memory existed, but not what it said:")
+        self._replay(home)
+
+    def _describe_data(self) -> str:
+        memories = self._memory.list(user=USER)
+        return f"{len(memories)} memories, and {len(self._chat.messages())} messages in the first chat"
+
+    def _replay(self, home: Landed) -> None:
+        arguments = ("audit", "replay", home.subject, "--as-of", to_text(home.time))
+        print_note(f"$ mnemolog {' '.join(arguments)}")
+        print_note(run(*arguments, *self._options))
+
+
+def _publish_home(writer: Publisher, town: str, expected: int | None) -> Accepted | Rejected:
+    data = {"user": USER, "key": "home", "text": f"Ann lives in {town}.", "pinned": True, "expected": expected}
+    return writer.outcome(writer.publish("memories.add.v1", data), TIMEOUT_SECONDS).result
+
+
+def _find_tombstones(records: Iterable[object], memory: Landed) -> list[str]:
+    """Return the keys of an erased memory's tombstones, or nothing unless all are there."""
+    erased_keys: tuple[str, ...] = ()
+    found = []
+    for record in records:
+        if isinstance(record, Erasure) and memory.subject in record.ids:
+            erased_keys = record.keys
+        elif isinstance(record, Tombstone) and record.key in erased_keys:
+            found.append(record.key)
+            if len(found) == len(erased_keys):
+                return found
+    return []
+
+
+def _wait_for(read: Callable[[], _Found]) -> _Found:
+    """Return the first result that is not empty, since reads may lag behind writes. Raises Unavailable."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (found := read()):
+        if time.monotonic() > deadline:
+            message = "the demo timed out waiting for its last write to show; check that the workers are running"
+            raise Unavailable(message)
+        time.sleep(_POLL_SECONDS)
+    return found
+
+
+def print_heading(text: str) -> None:
+    """Print a line after an empty one."""
+    sys.stdout.write(f"\n{text}\n")
+    sys.stdout.flush()
+
+
+def print_note(text: str) -> None:
+    """Print indented lines."""
+    sys.stdout.writelines(f"   {line}\n" for line in text.splitlines())
+    sys.stdout.flush()
