@@ -124,3 +124,21 @@ def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, 
     assert not [path for path in house.folder.rglob("*") if path.is_file() and b"quokkaberry" in path.read_bytes()]
     assert shown == memory.context(question, user="dora").text
     assert "quokkaberry" in json.dumps(memory.export(user="dora"), default=str)  # An agent's search is recorded.
+
+
+def test_the_log_shows_roles_and_tool_calls(tab, memory):
+    talk = memory.conversation("weather", user="logan")
+    turn = talk.begin_turn("Will it rain?")
+    turn.finish([use("a", "forecast", town=MARKUP)])
+    talk.add_results(turn, {"a": "Dry"})
+    turn.finish("No.")
+
+    visit(tab, "log?q=logan")
+
+    for row in (
+        "user: Will it rain?",
+        f'assistant: calls forecast({{"town": "{MARKUP}"}})',
+        "tool: Dry",
+        "assistant: No.",
+    ):
+        tab.see(row)

@@ -7,6 +7,8 @@ import { hasRight, makeLink, showPane } from "../frame/frame.js";
 import { undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
 
+/** The invisible text of a message that has only tool calls or media. */
+const NO_WORDS = "\u2060";
 const VERBS = {
   "memory-added": "memory added",
   "memory-retired": "retired",
@@ -57,6 +59,17 @@ export function describeAction(entry) {
   return VERBS[entry.what] ?? entry.what.replaceAll("-", " ");
 }
 
+/** Return a message's role, its words and its tool calls. */
+function renderMessage(role, text = "", calls = []) {
+  const words = text.replaceAll(NO_WORDS, "");
+  const parts = [words, ...calls.map((call) => `calls ${call.name || "a tool"}(${call.arguments})`)].filter(Boolean);
+  return h(
+    "span",
+    role && h("span.quiet", `${role.toLowerCase()}: `),
+    parts.length ? userText(parts.join(" · ")) : h("span.quiet", "no text"),
+  );
+}
+
 /** Return the text of an entry; for a change, the differences. */
 export function renderFactText(entry) {
   const set = Object.fromEntries(entry.changes.map((one) => [one.field, one])),
@@ -64,6 +77,7 @@ export function renderFactText(entry) {
   const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
   if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
   if (entry.took) return h("span.quiet", `${plural(entry.took, "record")} erased (${kind})`);
+  if (entry.what === "message-added") return renderMessage(set.role?.after, text?.after, entry.calls);
   if (typeof text?.before === "string" && typeof text.after === "string") return renderDiff(text.before, text.after);
   if (typeof text?.after === "string") return userText(text.after);
   if (/^(memory-re|message-)/.test(entry.what))
