@@ -71,7 +71,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         try:
             return await super().execute(command)
         except Conflict:
-            message = "somebody else has written there meanwhile, and nothing has changed: view it, then decide anew"
+            message = "somebody else has written there meanwhile, and nothing has changed: view it before you retry"
             raise ToolError(message) from None
         except MnemologError as error:
             raise ToolError(str(error)) from error
@@ -222,7 +222,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     def _check_unchanged(self, file: Entry) -> None:
         if self._seen_hashes.get(file.key) not in {None, hash(_get_text(file))}:
-            message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it, then decide anew"
+            message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it before you retry"
             raise ToolError(message)
 
     async def _check_directory(self, path: str) -> None:

@@ -17,7 +17,7 @@ from mnemolog.service.models import dump_result, parse_json_object
 from mnemolog.service.services import Services
 
 logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
-_AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
+_AWAY = "a store or worker is unreachable, rebuilding or lagging; try again shortly"
 _EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
 
 

@@ -29,7 +29,7 @@ def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
     ((key, value, headers),) = group_by_topic(Partition().run(sample_commands.add_memory("tea")))[FACTS]
     change = decode_record(key, value, dict(headers) | {"ce_type": "memory.pinned.v1"})
     assert (change.payload, change.fields["content"]) == (None, "tea")
-    with pytest.raises(Malformed, match="no record of"):
+    with pytest.raises(Malformed, match="cannot decode this"):
         decode_record(key, value, None)
 
 
