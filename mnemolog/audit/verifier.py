@@ -402,18 +402,24 @@ def main(arguments: Sequence[str] | None = None) -> int:
         )
         if verb != "heads":
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
+        if verb == "receipt":
+            command.add_argument("--strict", action="store_true", help="also exit with 1 if a store was not searched")
     options = parser.parse_args(arguments)
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
         sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # Windows would take its legacy code page
     try:
-        sys.stdout.write(f"{_run_checks(options)}\n")
+        summary, gaps = _run_checks(options)
     except Refused as refused:
         sys.stdout.write(f"REFUSED  {refused}\n")
         return 1
     except (OSError, ValueError, KeyError, TypeError, IndexError, AttributeError) as error:
         sys.stdout.write(f"REFUSED  the input cannot be read: {type(error).__name__}: {error}\n")
         return 1
-    return 0
+
+    sys.stdout.write(f"{summary}\n")
+    if gaps:
+        sys.stdout.write(f"incomplete: not searched: {'; '.join(gaps)}\n")
+    return 1 if gaps and options.strict else 0
 
 
 def _check_public_key(text: str) -> str:
@@ -426,7 +432,8 @@ def _check_public_key(text: str) -> str:
     return text
 
 
-def _run_checks(options: argparse.Namespace) -> str:
+def _run_checks(options: argparse.Namespace) -> tuple[str, list[str]]:
+    """Return what the input proves, and the stores that a receipt has left out. Raises Refused."""
     folder = options.path if options.verb == "heads" else options.heads
     heads: Sequence[Mapping[str, Any]] = ()
     if folder is not None:
@@ -434,10 +441,11 @@ def _run_checks(options: argparse.Namespace) -> str:
         heads = read_heads(folder)
         check_heads(heads, options.trust)
     if options.verb == "export":
-        return check_export(options.path, heads)
+        return check_export(options.path, heads), []
     if options.verb == "receipt":
-        return check_receipt(json.loads(options.path.read_bytes()), options.trust, heads)
-    return f"{len(heads)} heads, signed and without a gap; the last is of {heads[-1]['created']}"
+        receipt = json.loads(options.path.read_bytes())
+        return check_receipt(receipt, options.trust, heads), list(map(str, receipt.get("unseen", ())))
+    return f"{len(heads)} heads, signed and without a gap; the last is of {heads[-1]['created']}", []
 
 
 if __name__ == "__main__":

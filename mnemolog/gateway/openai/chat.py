@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple, Protocol
+from dataclasses import dataclass, field
+from typing import Literal, Protocol
 
 from mnemolog.domain.ports.chat import ChatModel
+from mnemolog.gateway.openai.cache_watch import CacheWatch
 
 ChatResult = Literal["answered", "not-stored", "caller-left", "model-refused", "model-failed", "refused", "failed"]
 """How a request has ended. `not-stored`, `refused` and `failed` are mnemolog's own."""
@@ -22,8 +24,10 @@ class ChatMetrics(Protocol):
         ...
 
 
-class Chat(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Chat:
     """The model of the chat route, and its metrics."""
 
     model: ChatModel
     metrics: ChatMetrics
+    cache_watch: CacheWatch = field(default_factory=CacheWatch)

@@ -49,7 +49,7 @@ def test_a_deployment_is_verified_signed_and_moved(
     use(monkeypatch, first)
     erased = asyncio.run(lived(first, tmp_path / "state", owners=30))
     code, out = ran(capsys, "verify", "--jobs", "2")
-    assert (code, out.splitlines()[-1]) == (0, "nothing differs"), out
+    assert (code, out.endswith("nothing differs\n")) == (0, True), out
     assert "0 folded as they stand" in out, "on Kafka the commands of erased facts are still there"
     signer = ("--key", "audit.key", "--heads", "heads")
     assert ran(capsys, "sign", *signer)[0] == 0
@@ -76,7 +76,7 @@ def test_a_deployment_is_verified_signed_and_moved(
     assert ran(capsys, "import", "back")[0] == 0
     asyncio.run(projected(second))
     code, out = ran(capsys, "verify", *heads)
-    assert (code, out.splitlines()[-1]) == (0, "nothing differs"), out
+    assert (code, out.endswith("nothing differs\n")) == (0, True), out
     assert ran(capsys, "sign", *signer)[0] == 0, "the heads go on, wherever the log lies"
     asyncio.run(lived(second, tmp_path / "state-2", owners=3))
     assert ran(capsys, "verify", *heads)[0] == 0

@@ -70,7 +70,7 @@ def test_guarantee_8_where_a_tenant_must_sign_nobody_else_writes_its_memory(whol
     actors = {actor.partition("/")[0] for tenant, actor, _ in facts if tenant == "acme"}
     assert actors >= {"agent", "operator", "token", "worker"}
     said = whole.run("audit", "verify", "--runtime", "kafka")
-    assert (said.returncode, said.stdout.splitlines()[-1]) == (0, "nothing differs"), said.stdout + said.stderr
+    assert (said.returncode, said.stdout.endswith("nothing differs\n")) == (0, True), said.stdout + said.stderr
 
 
 def test_only_the_key_holder_can_renew_a_grant(whole: SigningSite, tmp_path: Path) -> None:

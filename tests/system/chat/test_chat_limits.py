@@ -85,6 +85,30 @@ def test_a_history_without_a_cache_mark_is_counted_and_an_unreadable_answer_is_l
     assert (tmp_path / "server.log").read_text("utf-8").count("no answer that can be read") == 1
 
 
+def test_long_uncached_turns_are_logged_once_for_each_model(serve, model, tmp_path):
+    history = [{"role": role, "content": "Tea?"} for role in ("user", "assistant", "user")]
+    choices = [{"message": {"role": "assistant", "content": "Green."}, "finish_reason": "stop"}]
+    long = {"prompt_tokens": 5_000}
+    models = {
+        "uncached": (long, {}),
+        "also-uncached": (long, {}),
+        "short": ({"prompt_tokens": 50}, {}),
+        "automatic": (long | {"prompt_tokens_details": {"cached_tokens": 4_000}}, {}),
+        "named": (long, {"cache_control": {"type": "ephemeral"}}),
+    }
+    with serve() as (http, _):
+        for name, (usage, fields) in [*models.items()] * 4:
+            response = json.dumps({"choices": choices, "usage": usage}).encode()
+            model.script.append(lambda request, response=response: request.reply(response))
+            headers = {"mnemolog-user": "bob", "mnemolog-conversation": name}
+            http.post(
+                "/openai/v1/chat/completions", json={"model": name, "messages": history, **fields}, headers=headers
+            )
+
+    log = (tmp_path / "server.log").read_text("utf-8")
+    assert re.findall(r"the model '(.+)' report no cached", log) == ["uncached", "also-uncached"]
+
+
 def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model):
     may_answer = threading.Event()
     model.script += [lambda _: (may_answer.wait(TIMEOUT), "Green.")[1]] * 60

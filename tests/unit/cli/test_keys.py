@@ -119,7 +119,7 @@ def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Ru
     actors = {fact.headers.get("actor") for fact in facts(data) if fact.value is not None}
     assert {"operator/publish", "operator/cli", "worker/eraser", "worker/retention"} <= actors
     said = run("audit", "verify")
-    assert (said.code, said.out.splitlines()[-1]) == (0, "nothing differs"), said
+    assert (said.code, said.out.endswith("nothing differs\n")) == (0, True), said
 
 
 def test_an_audit_knows_who_had_to_sign_before(
@@ -141,7 +141,7 @@ def test_an_audit_knows_who_had_to_sign_before(
     assert run("tokens", "create", "--tenant", "acme", "--user", "bob").code == 0
     assert "is missing and was not erased" in run("audit", "verify").out
     monkeypatch.setenv("MNEMOLOG_FORMER_RULES", str(former))
-    assert run("audit", "verify").out.splitlines()[-1] == "nothing differs"
+    assert run("audit", "verify").out.endswith("nothing differs\n")
     former.write_text('{"signers": "acme"}')
     said_of_file = run("audit", "verify")
     assert said_of_file.code == 2

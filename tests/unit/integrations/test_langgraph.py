@@ -296,3 +296,13 @@ def test_retired_items_are_gone_until_they_are_restored(memory, tmp_path):
     memory.restore(entry.id)
     assert store.get(("ann",), entry.id).value == {"text": "tea"}
     asyncio.run(store.close())
+
+
+def test_the_first_item_that_forget_would_miss_is_warned_of(store, caplog):
+    MnemologStore(store._memory, user_from=PERSON).put(ANN, "diet", {"text": "vegan"})
+    store.put(("ann",), "diet", {"text": "vegan"})
+    assert "user_from" not in caplog.text
+
+    for key in ("diet", "sport"):
+        store.put(BOB, key, {"text": "none"})
+    assert (caplog.text.count("no pattern of user_from"), "bob" in caplog.text) == (1, False)

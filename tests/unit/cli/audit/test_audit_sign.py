@@ -159,7 +159,7 @@ def test_a_path_that_cannot_be_created_is_named(run, tmp_path, memory, signer, o
 
 
 def test_guarantee_7_an_erasure_is_proved(
-    run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
+    capsys, run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
     """The receipt holds with the heads from before and after; while anything is left it says so and is no proof."""
     run("audit", "sign", *signer)
@@ -172,6 +172,8 @@ def test_guarantee_7_an_erasure_is_proved(
     assert (said.code, said.err) == (0, f"not looked at: vectors: there is no vector index in {data / 'vectors'}\n")
     trust = ["--trust", key_of(tmp_path), "--heads", str(tmp_path / "heads")]
     assert verifier.main(["receipt", str(file), *trust]) == 0
+    assert capsys.readouterr().out.splitlines()[-1].startswith("incomplete: not searched: vectors")
+    assert verifier.main(["receipt", str(file), *trust, "--strict"]) == 1
     assert "a secret" not in file.read_text()
     database = sqlite3.connect(data / "mnemolog.db")
     database.execute("INSERT INTO view_rows (key, fields) VALUES (?, '{}')", (f"acme/memory/{memory}",))

@@ -9,6 +9,7 @@ import pytest
 
 from mnemolog import SHARED
 from mnemolog.audit import verifier
+from mnemolog.settings.kept import keep_settings
 from tests.support.command_line import Run, bring, facts
 from tests.support.sample_commands import add_memory, delete_memory
 
@@ -79,3 +80,20 @@ def test_the_import_of_shared_memories_says_that_sharing_is_off(
     assert -1 < refused.err.find("sharing is off") < refused.err.find("not empty"), (
         "it is said before the import begins"
     )
+
+
+def test_a_move_names_the_settings_that_it_leaves_behind(run, data, tmp_path, memory):
+    export = tmp_path / "out"
+    keep_settings(data, {"grace_days": 365, "keep_given": True})
+    keep_settings(tmp_path / "prepared", {"grace_days": 365, "keep_given": True, "command_days": 1})
+    both = ": MNEMOLOG_GRACE_DAYS=365 MNEMOLOG_KEEP_GIVEN=true\n"
+
+    assert run("audit", "export", str(export)).err.endswith(both)
+    assert run("audit", "import", str(export), where=tmp_path / "new").err.endswith(both)
+    assert run("audit", "import", str(export), where=tmp_path / "prepared").err.endswith(": MNEMOLOG_COMMAND_DAYS=7\n")
+
+    (export / "source-settings.json").write_text("{")
+    assert "is damaged" in run("audit", "import", str(export), where=tmp_path / "older").err
+    (export / "source-settings.json").unlink()
+    older = run("audit", "import", str(export), where=tmp_path / "older")
+    assert (older.code, "does not list them" in older.err) == (0, True)

@@ -247,3 +247,11 @@ def test_what_cannot_be_repaired_is_refused_and_leaves_nothing(capsys: pytest.Ca
     Path("closed/mnemolog.db").write_bytes(b"noise" * PAGE)
     assert "restore the data folder from a backup" in refuse("new", "closed")
     assert sorted(path.name for path in Path().iterdir()) == ["closed", "killed"]
+
+
+def test_a_strict_repair_fails_if_anything_is_lost(repair):
+    assert main(["repair", "whole", "--data", "closed", "--strict"]) == 0
+    Path("closed/settings.json").write_text("{")
+
+    assert repair("closed").splitlines()[-1] == "incomplete: the new folder lacks settings.json"
+    assert main(["repair", "strict", "--data", "closed", "--strict", "--json"]) == 1

@@ -1,0 +1,52 @@
+"""The settings for sharing and retention, which are not in the log and so do not move with it.
+
+An export lists them, so that its import can name those that differ. They have their own file, because earlier releases
+reject a manifest with an unknown field.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.settings.kept import apply_kept
+from mnemolog.settings.settings import OF_FOLDER, Settings
+
+_FILE = "source-settings.json"
+
+
+def write_source_settings(export: Path, settings: Settings) -> list[str]:
+    """List the settings in an export; return those that are not defaults, as variables."""
+    values = {name: getattr(settings, name) for name in sorted(OF_FOLDER)}
+    (export / _FILE).write_bytes(json.dumps(values, indent=2).encode() + b"\n")
+    return _list_differences(values, Settings())
+
+
+def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
+    """Return the source's settings that the target lacks, as variables; None if the export lists none.
+
+    Raises Malformed.
+    """
+    file = export / _FILE
+    try:
+        values = dict(json.loads(file.read_bytes()))
+    except FileNotFoundError:
+        return None
+    except (ValueError, TypeError) as error:
+        message = f"{file} is damaged; use an intact copy, or delete this file and compare the settings yourself"
+        raise Malformed(message) from error
+
+    if target.runtime == "embedded":  # An import stores no settings, so only those that the folder keeps will last.
+        target = apply_kept(Settings(data=target.data))
+    return _list_differences(values, target)
+
+
+def _list_differences(values: Mapping[str, Any], settings: Settings) -> list[str]:
+    return [
+        f"MNEMOLOG_{name.upper()}={json.dumps(value)}"
+        for name, value in values.items()
+        if name in OF_FOLDER and value != getattr(settings, name)
+    ]
