@@ -8,6 +8,7 @@ import shutil
 import sqlite3
 import threading
 import time
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 
@@ -74,7 +75,7 @@ def test_an_edit_is_noticed(scene: Path, tmp_path: Path, change: tampering.Chang
         path = tmp_path / f"{number}" / "mnemolog.db"
         path.parent.mkdir()
         shutil.copy(scene, path)
-        with sqlite3.connect(path, isolation_level=None) as database:
+        with closing(sqlite3.connect(path, isolation_level=None)) as database:
             what = change(database, random.Random(number))
         found = asyncio.run(integrity(path))
         assert found.whole is None, what
