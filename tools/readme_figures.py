@@ -6,18 +6,21 @@ import re
 from pathlib import Path
 
 _SYSTEMS = {
-    "mnemolog's default context": "**mnemolog**",
-    "LanceDB's hybrid": "LanceDB's hybrid search",
     "no memory": "no memory",
+    "LanceDB's hybrid": "LanceDB's hybrid search",
+    "mnemolog's default context": "**mnemolog's context**",
+    "the same, and": "**the same, and its search tool**",
+    "the whole history": "the whole history",
 }
 """The beginning of each row in the manual, and its name in the README."""
 _ANSWERS = """\
-| A model's right answers, from 1,000 tokens of context | LoCoMo | BEAM |
-|---|--:|--:|
+| A model's share of right answers, from | Tokens | LoCoMo | BEAM |
+|---|--:|--:|--:|
 {answers}
 
-These are model-labelled, on 100 held-out questions of each benchmark, for release 0.5.0. Other products'
-published figures have other readers and judges, so they do not compare with these."""
+These are model-labelled, for release 0.6.0, on 200 and 120 held-out questions. The judge is lenient, and
+the reader may know these public sets, so compare
+[the rows](docs/reference/measurements.md#answers) only with each other."""
 _LIST = """\
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
@@ -28,11 +31,11 @@ _LIST = """\
 def render_answers(docs: Path) -> str:
     """Return the table of right answers."""
     page = docs / "reference/measurements.md"
-    answers = [
-        f"| {name} | {read_figure(page, row, 'LoCoMo'):.0%} | {read_figure(page, row, 'BEAM, 100K'):.0%} |"
-        for row, name in _SYSTEMS.items()
-    ]
-    return _ANSWERS.format(answers="\n".join(answers).replace("%", " %"))
+    lines = []
+    for row, name in _SYSTEMS.items():
+        cells = _find_row(page, row, "BEAM")
+        lines.append(f"| {name} | {cells['Tokens']} | {cells['LoCoMo']} | {cells['BEAM']} |")
+    return _ANSWERS.format(answers="\n".join(lines))
 
 
 def render_list(docs: Path) -> str:
@@ -48,10 +51,15 @@ def render_list(docs: Path) -> str:
 
 def read_figure(page: Path, row: str, column: str) -> float:
     """Return the first number in a table's cell. Raises ValueError if the page has no such cell."""
+    return float(_find_row(page, row, column)[column].split()[0].replace(",", ""))
+
+
+def _find_row(page: Path, row: str, column: str) -> dict[str, str]:
+    """Return a row's cells by their headings, from the first table that also has this column. Raises ValueError."""
     for table in re.findall(r"(?:^\|.*\n)+", page.read_text("utf-8"), re.MULTILINE):
         head, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in table.splitlines())
         for cells in rows:
             if cells[0].startswith(row) and column in head:
-                return float(cells[head.index(column)].split()[0].replace(",", ""))
+                return dict(zip(head, cells, strict=False))
     message = f"{page.name} has no row {row} with a column {column}; tools/readme_figures.py needs it for the README"
     raise ValueError(message)
