@@ -28,5 +28,6 @@ def test_each_error_of_a_publisher_is_caught_by_the_class_that_the_reference_nam
         for name in re.findall(r"^\| `(\w+)`", table, re.MULTILINE)
     }
 
-    for error in (*producers.PublishError.__subclasses__(), producers.NotPublished):
-        assert issubclass(error, documented[error.__name__])
+    for error in vars(producers).values():
+        if isinstance(error, type) and issubclass(error, Exception):
+            assert issubclass(error, documented[error.__name__])
