@@ -1,6 +1,7 @@
 """Erasures hold on a Qdrant that is full, or of which one shard was restored."""
 
 import uuid
+from contextlib import nullcontext
 from functools import partial
 
 import httpx
@@ -13,7 +14,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index import checkpoints
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.shards import locate_shard
-from mnemolog.projections.vectors.points import encode_checkpoint, make_checkpoint_id
+from mnemolog.projections.vectors.points import IndexFull, encode_checkpoint, make_checkpoint_id
 from mnemolog.projections.views import keys
 from tests.support import qdrants, sample_commands
 from tests.support.vector_sites import ANN, run_story
@@ -138,6 +139,10 @@ def test_guarantee_7_a_full_qdrant_still_erases_and_catches_up_later(tell):
     async def set_full(site, *, is_full):
         limit = models.StrictModeConfig(enabled=is_full, max_points_count=1)
         await site.client.update_collection(site.collection, strict_mode_config=limit)
+        with pytest.raises(IndexFull) if is_full else nullcontext():
+            index = open_index(site)
+            for _ in range(40 if is_full else 1):  # A server counts its points only at every 32nd write.
+                await index.reserve([str(uuid.UUID(int=1))])
 
     async def story(site):
         await add_texts(site, "eve", 3)

@@ -2,9 +2,11 @@
 
 import asyncio
 import base64
+import os
 import struct
 from collections import Counter
 from contextlib import suppress
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -37,8 +39,8 @@ def search_files(folder, points):
         needles[base64.b64encode(point.tokens)[40:64]] = "token vectors"
 
     found = set()
-    for path in folder.rglob("*"):
-        with suppress(FileNotFoundError, IsADirectoryError):
+    for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
+        with suppress(FileNotFoundError):  # The server may be deleting it.
             content = path.read_bytes().rstrip(b"\0")
             place = "write-ahead log" if "wal" in path.parts else "segments"
             found.update((needle, place) for needle in needles if needle in content)
