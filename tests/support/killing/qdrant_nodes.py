@@ -59,7 +59,7 @@ class QdrantNode(QdrantServer):
         for shard in self.call(f"/collections/{app}-memories/cluster")["local_shards"]:
             request = {"limit": 1_000_000, "with_payload": ["owner", "version", "offset"]}
             page = self.call(f"/collections/{app}-memories/shards/{shard['shard_id']}/points/scroll", request)
-            payloads |= {point["id"]: point["payload"] for point in page["points"]}
+            payloads |= {point["id"]: point.get("payload", {}) for point in page["points"]}
         return {id_: fields for id_, fields in payloads.items() if fields.keys() & {"owner", "offset"}}
 
 
@@ -106,8 +106,9 @@ def qdrant_node(deployment: Deployment, load: Load) -> float:
 
     def wait_for_vectors(among: set[str], expected: set[str]) -> None:
         def find_vectors() -> set[str]:
-            points = cluster.nodes[0].call(f"/collections/{deployment.app}-memories/points", {"ids": sorted(among)})
-            return {point["id"] for point in points if "owner" in point["payload"]}
+            request = {"ids": sorted(among), "with_payload": ["owner"]}
+            points = cluster.nodes[0].call(f"/collections/{deployment.app}-memories/points", request)
+            return {point["id"] for point in points if "owner" in point.get("payload", ())}
 
         until(find_vectors, 0.2, accept=expected.__eq__, timeout=TIMEOUT)
 
