@@ -86,7 +86,9 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
     began = time.monotonic()
     try:
         still, rate, facts = strike(deployment, ACTS[name], options.rate)
-        assert name not in CUTS or still <= RESUME_SECONDS, f"work has resumed only after {still:.1f} s"
+        assert name not in {*CUTS, "qdrant_node"} or still <= RESUME_SECONDS, (
+            f"work has resumed only after {still:.1f} s"
+        )
     except (AssertionError, httpx.HTTPStatusError) as error:
         _say(f"{name} {run}/{options.runs}: WRONG: {error}")
         return False

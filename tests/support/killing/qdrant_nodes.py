@@ -21,7 +21,6 @@ from tests.support.qdrants import QdrantServer
 from tests.support.waiting import is_empty, until
 
 _NODES = 3
-_RESUME_SECONDS = 30
 _RECOVERY_SECONDS = 300
 _HTTP = httpx.Client(trust_env=False, timeout=TIMEOUT)
 
@@ -127,7 +126,6 @@ def qdrant_node(deployment: Deployment, load: Load) -> float:
     victim.start()
     until(lambda: all(node.is_in_sync(deployment.app) for node in cluster.nodes), 1, timeout=_RECOVERY_SECONDS)
     assert not load.failures, load.failures
-    assert seconds <= _RESUME_SECONDS, f"work has resumed only after {seconds:.1f} s"
     return seconds
 
 
