@@ -107,7 +107,7 @@ class Load:
         turns = itertools.count()
         with httpx.Client(trust_env=False, timeout=20) as http:
             until(lambda: self._insist(http, turns, "GET", f"/memories?user={self.erased}")["items"], 0.2)
-            self._insist(http, turns, "DELETE", f"/people/{self.erased}")
+            self._insist(http, turns, "DELETE", f"/people/{self.erased}", headers={"idempotency-key": self.erased})
 
     def _guard(self, work: Callable[[], None]) -> None:
         try:
