@@ -15,11 +15,21 @@ from datetime import UTC, datetime
 from mnemolog.client.errors import Invalid
 from mnemolog.client.importer.items import (
     ORIGIN,
+    TABLE,
     ExportedMemory,
     RowForms,
 )
 from mnemolog.client.importer.report import quote
-from mnemolog.client.importer.target import AGENT, BATCH_ITEMS, IMPORTED_VERSION, RETIRED_BY_IMPORT, Row, Target
+from mnemolog.client.importer.shared_tables import SharedTables
+from mnemolog.client.importer.target import (
+    AGENT,
+    BATCH_ITEMS,
+    IMPORTED_VERSION,
+    RETIRED_BY_IMPORT,
+    Row,
+    Target,
+    is_changed_here,
+)
 from mnemolog.client.models import Entry
 from mnemolog.domain.sharing import SHARED
 
@@ -38,6 +48,7 @@ class MemoryWriter:
         self._superseded: list[Entry] = []
         self._shared_rows: set[tuple[str, str, str]] = set()
         self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}
+        self._tables: dict[str, SharedTables] = {}
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
         """Note that a file of notes was read, so that those which it lacks are retired."""
@@ -46,8 +57,11 @@ class MemoryWriter:
     def add_memory(self, item: ExportedMemory) -> None:
         """Count a memory, and queue it for the next batch if it needs a write. Report an invalid memory."""
         former = item
+        tables = None
         if item.user == SHARED and item.forms:
             item = _choose_shared_form(item, item.forms)
+            tables = self._tables.setdefault(item.agent, SharedTables(self._target, item.agent))
+            tables.add_row(item, former.key)
             # Equal rows may differ in another column, and would overwrite each other in every import.
             if (item.agent, item.key, item.text) in self._shared_rows and not item.expires:
                 self._report.memories += 1
@@ -78,6 +92,9 @@ class MemoryWriter:
             self._target.add_owner(item.user, item.agent)
         if row is not None:
             self._pending[identity] = place, row
+            if tables:
+                tables.new_keys.add(item.key)
+                row["metadata"] = row["metadata"] | {TABLE: item.table}
 
     def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Plan a memory that may be stored in a `former` form, whose pin, correction or retirement then holds."""
@@ -102,7 +119,7 @@ class MemoryWriter:
         return row | {"pinned": True} if row and old.pinned else row
 
     def retire_old_rows(self) -> None:
-        """Retire the former forms of shared rows, once their new forms are stored. A row with an id was updated."""
+        """Retire the former forms and answers of shared rows, once the new ones are stored."""
         self._report.add_new_forms(len(self._old_rows))
         for old, items in self._old_rows.values():
             is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
@@ -111,6 +128,9 @@ class MemoryWriter:
             if self._target.retire(old, lost_text="") and old.pinned:
                 for item in items:
                     self._report.add_moved_pin(old.text, item.text)
+
+        for tables in self._tables.values():
+            tables.finish()
 
     def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Return the row to write, or None if no write is needed.
@@ -121,13 +141,13 @@ class MemoryWriter:
         stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
 
         if stored is not None and not has_expired and _is_same(stored, item):
-            if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not _is_corrected(stored):
+            if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not is_changed_here(stored):
                 self._moved[stored.id] = stored, item
             return None
-        if stored is not None and stored.user == SHARED and _is_corrected(stored):
+        if stored is not None and stored.user == SHARED and is_changed_here(stored):
             self._keep_shared(stored)
             return None
-        if _is_corrected(stored) if stored else self._is_retired(item, keys):
+        if is_changed_here(stored) if stored else self._is_retired(item, keys):
             self._report.kept += not has_expired
             return None
         if has_expired:
@@ -163,7 +183,7 @@ class MemoryWriter:
             for entry in self._target.list_memories(user=user, agent=agent, where={ORIGIN: origin}):
                 if (user, agent, entry.key) in self._notes:
                     continue
-                if not _is_corrected(entry):
+                if not is_changed_here(entry):
                     stale[entry.id] = entry
                 elif user == SHARED:
                     self._keep_shared(entry)
@@ -202,13 +222,9 @@ def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
     return row
 
 
-def _is_corrected(stored: Entry) -> bool:
-    return bool(stored.metadata.get(IMPORTED_VERSION, 1) != stored.version)
-
-
 def _is_same(stored: Entry, item: ExportedMemory) -> bool:
     """Tell whether a memory is as the export has it. A note may stand in several files, so only its text counts."""
-    metadata = {name: value for name, value in stored.metadata.items() if name != IMPORTED_VERSION}
+    metadata = {name: value for name, value in stored.metadata.items() if name not in {IMPORTED_VERSION, TABLE}}
     is_known_note = bool(item.former_key) and ORIGIN in metadata
     expires = datetime.fromisoformat(item.expires) if item.expires else None
     return stored.text == item.text and (is_known_note or (metadata, stored.expires) == (item.metadata, expires))

@@ -60,8 +60,10 @@ class Restatements:
         self._by_former_text: defaultdict[str, list[str]] = defaultdict(list)
         for key, unit in (pair for page_units in units.values() for pair in page_units.items()):
             self._by_text[_fold(unit.text)].append(key)
+            if unit.folder:
+                self._by_text[_fold(unit._replace(folder="").text)].append(key)
             self._by_unnamed_text[_fold(unit._replace(name="").text)].append(key)
-            self._by_former_text[_fold(unit._replace(name="", containers=()).text)].append(key)
+            self._by_former_text[_fold(unit._replace(name="", containers=(), folder="").text)].append(key)
 
     def find(self, entry: Entry) -> Restatement | None:
         """Return the new forms of a note, or None if its content has changed or gone."""

@@ -1,4 +1,4 @@
-"""Remove the comments of HTML, MDX, Obsidian, Liquid, Hugo and Jinja, which no reader of a page sees."""
+"""Remove what no reader sees: hidden elements, and the comments of HTML, MDX, Obsidian, Liquid, Hugo and Jinja."""
 
 from __future__ import annotations
 
@@ -7,6 +7,13 @@ from collections.abc import Collection
 
 from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 
+_HIDDEN_ELEMENT = (
+    r"<(?!(?:img|input|br|hr|link|meta|source|embed|col)\b)(?P<tag>[a-z][a-z\d]*+)(?=\s)"
+    r"""(?>(?:[^<>"']|"[^<>"]*+"|'[^<>']*+'){0,300}?\s"""
+    r"""(?:hidden(?=[\s>]|=["'{]?(?:hidden|true)|=""|='')"""
+    r"""|style=["'{][^<>=?]{0,300}?(?<![\w-])(?:display: ?["']?none|visibility: ?["']?hidden)))[^<>]*+(?<!/)>"""
+)
+"""`<div hidden>` or `<span style="display: none">`, if the element can have content."""
 _DELIMITERS = {
     "html": (r"<!(?=--)", r"--!?>"),  # <!-- text -->
     "hugo": (r"\{\{-? ?/\*", r"\*/ ?-?\}\}"),  # {{/* text */}}
@@ -17,7 +24,8 @@ _DELIMITERS = {
     "liquid_inline": (r"\{%-?\s*+#", r"%\}"),  # {% # text %}
     "jinja": (r"\{#-?\s", r"#\}"),  # {# text #}
     "link": (r"^\[(?://|comment)\]: (?:#|<>) ", r"(?m)$"),  # [//]: # (text)
-    "script": (r"^<(?:script|style)[ >]", r"</(?:script|style)>"),
+    "script": (r"^ *+<(?:script|style)[ >]", r"</(?:script|style)>"),
+    "element": (_HIDDEN_ELEMENT, r"<(/?)([a-z][a-z\d]*+)[^<>]*+(?<!/)>"),
 }
 _OPENING = re.compile("|".join(f"(?P<{kind}>{pair[0]})" for kind, pair in _DELIMITERS.items()), re.MULTILINE)
 _CLOSINGS = {kind: re.compile(pair[1]) for kind, pair in _DELIMITERS.items()}
@@ -41,7 +49,7 @@ class VisibleText:
 
     def _remove(self, opening: re.Match[str]) -> Edit | None:
         text, kind = opening.string, str(opening.lastgroup)
-        closing = None if kind in self._unclosed else _CLOSINGS[kind].search(text, opening.end())
+        closing = None if kind in self._unclosed else _find_closing(opening, kind)
         starts = [delimiter.start() for delimiter in (opening, closing) if delimiter]
         if any(all(literal.match(text, start) for start in starts) for literal in _LITERAL_PERCENTS):
             return None
@@ -55,6 +63,21 @@ class VisibleText:
         end = closing.end() if closing else len(text)
         self.comments.append(text[opening.start() : end])
         return _GAP, end
+
+
+def _find_closing(opening: re.Match[str], kind: str) -> re.Match[str] | None:
+    """Return the delimiter that ends a comment or an element. Only elements nest."""
+    candidates = _CLOSINGS[kind].finditer(opening.string, opening.end())
+    if kind != "element":
+        return next(candidates, None)
+
+    depth = 1
+    for tag in candidates:
+        if tag[2] == opening["tag"]:
+            depth += -1 if tag[1] else 1
+        if depth == 0:
+            return tag
+    return None
 
 
 def _close_gaps(line: str) -> str:

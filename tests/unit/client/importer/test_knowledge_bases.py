@@ -258,3 +258,78 @@ def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
     text = memory.context("peanuts", user="ann", threshold=0).text
     assert '] memory in note "Mia": Allergic to peanuts' in text
     assert "] memory: Likes peanuts" in text
+
+
+@pytest.mark.parametrize(
+    "hidden",
+    [
+        "<div hidden>\n\n<div>35</div>\n\n40\n\n</div>",
+        '<span class="a" style="color: red; display:none">35</span>',
+        "<p style={{display: 'none'}}>35</p>",
+        "<div>\n  <style>p { top: 35px }</style>\n</div>",
+        f"[Pay](Home/Pay%20(UK)%20{'0a' * 16}.md)",
+    ],
+)
+def test_a_hidden_element_or_a_link_to_a_subpage_is_no_unit(hidden):
+    assert read(f"Ten.\n\n{hidden}\n\nAsk.") == ["Ten.", "Ask."]
+
+
+@pytest.mark.parametrize(
+    "tag", ['<p title="a hidden fee">', '<p aria-hidden="true">', '<p style="overflow: hidden">', "<p><img hidden>"]
+)
+def test_an_element_that_only_seems_hidden_stays(tag):
+    assert read(f"{tag}Ten.</p>") == ["Ten."]
+
+
+def test_pages_of_the_same_title_begin_with_their_folders(memory, tmp_path):
+    bring(memory, tmp_path, {"hr/Germany/leave.md": "# Leave\n30.\n\nFax us."})
+    for entry in memory.list(user=SHARED):
+        memory.retire(entry.id) if "Fax" in entry.text else memory.update(entry.id, pinned=True)
+
+    bring(memory, tmp_path, {"hr/Canada/leave.md": "15.", "a/Pay.md": "Monthly.", "b/Pay.md": "Monthly."})
+    assert list_texts(memory) == ["Canada / leave: 15.", "Germany / Leave: 30.", "Pay: Monthly."]
+    assert list_texts(memory, pinned=True) == ["Germany / Leave: 30."]
+
+    for path in (tmp_path / "hr/Canada/leave.md", tmp_path):
+        again = import_items(memory, read_exports([path]), user=SHARED)
+        assert (again.new_memories, again.retired) == (0, 0)
+
+
+def test_a_new_answer_replaces_its_row_and_takes_its_pin(memory, tmp_path):
+    bring(memory, tmp_path, {"faq.csv": "question,answer\nDogs?,Yes."})
+    memory.update(memory.list(user=SHARED)[0].id, pinned=True)
+
+    for answer in ("No.", "Yes."):
+        preview = bring(memory, tmp_path, {"faq.csv": f"question,answer\nDogs?,{answer}"}, write=False)
+        assert bring(memory, tmp_path, {}) == preview
+        assert list_texts(memory) == list_texts(memory, pinned=True) == [f"Dogs?: {answer}"]
+    again = bring(memory, tmp_path, {})
+    assert (again.new_memories, again.retired, again.notices) == (0, 0, [])
+
+
+@pytest.mark.parametrize(
+    ("folder", "rows", "notice"),
+    [
+        ("a", "Pool?,No.", "lack them"),
+        ("b", "Dogs?,No.", "lack them"),
+        ("a", "Dogs?,No.\nDogs?,Yes.,damaged", "lack them"),
+        ("a", "Dogs?,No.\nDogs?,Yes.", "several answers"),
+    ],
+)
+def test_a_doubtful_row_stays_and_is_named(memory, tmp_path, folder, rows, notice):
+    bring(memory, tmp_path / "a", {"faq.csv": "question,answer\nDogs?,Yes."})
+    (said,) = bring(memory, tmp_path / folder, {"faq.csv": f"question,answer\n{rows}"}).notices
+    assert notice in said
+    assert "Dogs?" in said
+    assert "Dogs?: Yes." in list_texts(memory)
+
+
+def test_the_report_names_a_message_that_is_taken_for_an_erased_one(memory, tmp_path):
+    rows = [{"conversation_id": "a", "role": "user", "content": line} for line in ("Hello.", "And the printer?")]
+    bring(memory, tmp_path, {"chat.json": json.dumps(rows[:1])}, user="ann")
+    name = memory.conversations(user="ann")[0].name
+    memory.conversation(name, user="ann").add("user", "It is plum-88.")
+    memory.plan_erasure(user="ann", containing="plum-88").apply()
+
+    report = bring(memory, tmp_path, {"chat.json": json.dumps(rows)}, user="ann")
+    assert f"message 2 of {name!r}" in report.notices[0]

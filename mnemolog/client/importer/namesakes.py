@@ -1,0 +1,34 @@
+"""Tell apart the pages that have the same title, such as `Germany/leave.md` and `Canada/leave.md`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from os.path import commonprefix
+from typing import TYPE_CHECKING
+
+from mnemolog.client.importer.fields import repair_text
+from mnemolog.client.importer.items import Page
+from mnemolog.domain.notes import name_subject
+
+if TYPE_CHECKING:
+    from mnemolog.client.importer.readers.handbook import Unit
+
+
+def label_namesakes(units: Mapping[Page, Sequence[Unit]]) -> dict[Page, str]:
+    """Return the folders in which pages of the same title differ, by page. Mere copies need no label."""
+    groups: defaultdict[tuple[str, str], list[Page]] = defaultdict(list)
+    for page, page_units in units.items():
+        if page_units and page.imported_folder:
+            title = "".join(page_units[0].labels[:1]).casefold()
+            groups[page.imported_folder, title].append(page)
+
+    labels = {}
+    for pages in groups.values():
+        if all(units[page] == units[pages[0]] for page in pages):
+            continue
+        depth = len(commonprefix([page.path.parent.parts for page in pages]))  # noqa: RUF071 -- whole parts
+        for page in pages:
+            names = map(name_subject, page.path.parent.parts[depth:])
+            labels[page] = repair_text(" / ".join(filter(None, names)))
+    return labels
