@@ -12,7 +12,7 @@ from enum import Enum
 from itertools import islice
 from typing import Any
 
-_MOST_ELEMENTS = 100_000
+MOST_ELEMENTS = 100_000
 """A generator may never end."""
 _CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
 """Of SQLAlchemy's rows, Polars' frames, Arrow's tables, pandas' series, NumPy's arrays and Polars' series."""
@@ -75,10 +75,10 @@ def _read_elements(elements: Iterable[Any]) -> list[Any]:
     """Return the first elements. If a generator raises, the exception follows what it has yielded."""
     values: list[Any] = []
     try:
-        values.extend(islice(elements, _MOST_ELEMENTS + 1))
+        values.extend(islice(elements, MOST_ELEMENTS + 1))
     except Exception as error:  # noqa: BLE001 # The tool has run, so its result must be stored.
         values.append(error)
 
-    if len(values) > _MOST_ELEMENTS:
+    if len(values) > MOST_ELEMENTS:
         values[-1] = "[… further elements are not stored …]"
     return values
