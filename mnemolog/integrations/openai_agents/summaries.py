@@ -15,11 +15,10 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from mnemolog.client import Message
+from mnemolog.domain.bookkeeping import COMPACTED
 from mnemolog.integrations._prompts import CONTEXT_BLOCK
 from mnemolog.integrations.openai_agents.history import StoredItem, demote_instruction
 from mnemolog.integrations.openai_agents.items import Item, describe_item, is_question, to_item, to_message
-
-_MARK = "mnemolog.compacted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +36,7 @@ class Summary:
         """Return the summary that a message holds, or None."""
         if not is_summary(message):
             return None
-        match message.metadata[_MARK], to_item(message):
+        match message.metadata[COMPACTED], to_item(message):
             case {"through": int(through), "count": int(count), "digest": str(digest)}, {"items": [*entries]}:
                 return cls(message, through, count, digest, entries)
             case _:
@@ -68,7 +67,7 @@ class Summary:
 
 def is_summary(message: Message) -> bool:
     """Tell whether a message holds a summary."""
-    return _MARK in message.metadata
+    return COMPACTED in message.metadata
 
 
 def drop_summaries(messages: Sequence[Message]) -> list[Message]:
@@ -91,7 +90,7 @@ def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: 
     covered = drop_summaries(messages)
     through = max((message.number for message in covered), default=-1)
     summary = to_message({"type": "mnemolog.summary", "items": entries}, "[compaction]")
-    summary["metadata"][_MARK] = {"through": through, "count": len(covered), "digest": _make_digest(covered)}
+    summary["metadata"][COMPACTED] = {"through": through, "count": len(covered), "digest": _make_digest(covered)}
     return summary
 
 

@@ -117,8 +117,15 @@ def test_no_summary_outlasts_the_erasure_of_a_message_or_of_its_context(chat, se
     assert ("opaque" in chat.read()) == (when == "after")
 
     erase("after")
-    left = chat.read() + str(chat.talk.messages())
+    left = str(chat.talk.messages()) + chat.read()  # In this order, since a session may never be read again.
     assert [word in left for word in ("opaque", secret, "TK-1")] == [False, False, True]
+
+
+def test_a_deleted_message_takes_only_the_summaries_after_it(chat):
+    chat.ask("Lamp?", "Desk?", "Chair?", "Sofa?")
+    for place, stays in [(-1, True), (0, False)]:
+        chat.talk.delete_message(chat.talk.messages()[place].id)
+        assert ("opaque" in str(chat.talk.messages())) == stays
 
 
 def test_what_another_writer_adds_meanwhile_follows_the_summary(chat):
