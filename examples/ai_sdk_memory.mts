@@ -101,8 +101,8 @@ class Turn {
   openCalls = new Set<string>();
   /** The calls of this request's replies. Those of earlier requests are in the dialogue. */
   readonly ownCalls = new Set<string>();
-  /** The text that each look-up has found, by call id. */
-  readonly found = new Map<string, string>();
+  /** The text that each look-up has found, by call id. Some models use an id again in a later reply. */
+  readonly found = new Map<string, string[]>();
   readonly #options: TurnOptions & { key: string };
   #lastLookUp: Promise<unknown> = Promise.resolve();
 
@@ -163,7 +163,7 @@ class Turn {
       const { context, result, ...sources } = await this.#send<LookedUp>("POST", [question.id, "look-ups"], body);
 
       this.state = { ...this.state, ...sources };
-      this.found.set(call, context.text);
+      this.found.set(call, [...(this.found.get(call) ?? []), context.text]);
       this.openCalls.delete(call);
       return result.text;
     });
@@ -228,22 +228,29 @@ function buildPrompt(turn: Turn, prompt: Prompt): Prompt {
     content: [{ type: "text", text: content }, ...(place === all.length - 1 ? files : [])],
   }));
 
-  const replies = prompt.slice(question ? prompt.indexOf(question) + 1 : 0);
+  const replies = listReplies(prompt);
   const start = replies.findIndex(
     ({ role, content }) =>
       role === "assistant" && content.some((part) => part.type === "tool-call" && turn.ownCalls.has(part.toolCallId)),
   );
   const steps = start < 0 ? [] : replies.slice(start);
-  return [...instructions, ...dialogue, ...steps.map((step) => showFound(turn, step))];
+  const found = structuredClone(turn.found);
+  return [...instructions, ...dialogue, ...steps.map((step) => showFound(found, step))];
 }
 
-/** Put what a look-up has found in place of its note. No other result may pass for recalled text. */
-function showFound(turn: Turn, step: Prompt[number]): Prompt[number] {
+/** Return the messages after the question. */
+function listReplies(prompt: Prompt): Prompt {
+  return prompt.slice(prompt.map((message) => message.role).lastIndexOf("user") + 1);
+}
+
+/** Move each look-up's text from `found` to the place of its note. No other result may pass for recalled text. */
+function showFound(found: Turn["found"], step: Prompt[number]): Prompt[number] {
   if (step.role !== "tool") return step;
 
   const content = step.content.map((part) => {
     if (part.type !== "tool-result") return part;
-    const value = turn.found.get(part.toolCallId);
+    const isNote = part.toolName === "context" && part.output.type === "text";
+    const value = isNote ? found.get(part.toolCallId)?.shift() : undefined;
     if (value !== undefined) return { ...part, output: { type: "text" as const, value } };
     return { ...part, output: JSON.parse(JSON.stringify(part.output).replace(/<(?=\s*\/?\s*recalled\b)/gi, "&lt;")) };
   });
@@ -252,7 +259,7 @@ function showFound(turn: Turn, step: Prompt[number]): Prompt[number] {
 
 /** Store the results that `guardTool` has not: errors, denials, and those of tools that run in the browser. */
 async function storeOtherResults(turn: Turn, prompt: Prompt) {
-  const parts = prompt.flatMap((message) => (message.role === "tool" ? message.content : []));
+  const parts = listReplies(prompt).flatMap((message) => (message.role === "tool" ? message.content : []));
   for (const part of parts.reverse()) {
     if (part.type !== "tool-result" || !turn.openCalls.has(part.toolCallId)) continue;
     const { output } = part;

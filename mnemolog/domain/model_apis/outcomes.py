@@ -23,6 +23,7 @@ _FAILURES: Mapping[str, Failure] = {
     **dict.fromkeys(("output-error", "error-text", "error-json"), "failed"),
     **dict.fromkeys(("denied", "tool-output-denied", "output-denied", "execution-denied"), "denied"),
 }
+_FAILED_OUTPUTS = ("error-text", "error-json", "execution-denied")
 
 
 class Outcome(NamedTuple):
@@ -67,6 +68,12 @@ def read_failure(result: Item) -> Failure | None:
     if "toolCallId" in result and isinstance(result.get("output"), Mapping):
         marks.append(result["output"].get("type"))
     return next((_FAILURES[mark] for mark in marks if isinstance(mark, str) and mark in _FAILURES), None)
+
+
+def find_failures(results: Mapping[str, object]) -> dict[str, Failure]:
+    """Return the failures among tools' values, by key. Only Vercel's outputs count: a `status` may be an order's."""
+    kinds = {key: value.get("type") for key, value in results.items() if isinstance(value, Mapping)}
+    return {key: _FAILURES[str(kind)] for key, kind in kinds.items() if kind in _FAILED_OUTPUTS}
 
 
 def list_finished(items: Iterable[Item]) -> list[Finished]:

@@ -5,15 +5,17 @@ import { createOpenAI } from "@ai-sdk/openai";
 import { generateText, jsonSchema, type ModelMessage, stepCountIs, streamText, tool } from "ai";
 import { type TurnOptions, withMemory } from "./ai_sdk_memory.mjs";
 
-type Scripted = { text?: string; call?: [string, string]; reason?: string | null; meanwhile?: () => Promise<unknown> };
+type Scripted = {
+  text?: string; call?: [string, string]; id?: string; reason?: string | null; meanwhile?: () => Promise<unknown>;
+};
 const FACT = "The daily medication is warfarin.";
 const SPRING = "/conversations/spring%2F2026";
 const LOOK_UP: Scripted = { call: ["context", '{"query": "daily medication"}'] };
 const REFUND: Scripted = { text: "One moment.", call: ["refund", '{"order": 7}'] };
 
-function respond({ text, call, reason = call ? "tool_calls" : "stop" }: Scripted, isStream: boolean) {
+function respond({ text, call, id, reason = call ? "tool_calls" : "stop" }: Scripted, isStream: boolean) {
   const tool_calls = call && [
-    { index: 0, id: crypto.randomUUID(), type: "function", function: { name: call[0], arguments: call[1] } },
+    { index: 0, id: id ?? crypto.randomUUID(), type: "function", function: { name: call[0], arguments: call[1] } },
   ];
   const message = { role: "assistant", content: text, tool_calls };
   if (!isStream) return Response.json({ choices: [{ index: 0, message, finish_reason: reason }] });
@@ -95,6 +97,13 @@ check("what a look-up finds is given, not saved, and in no prompt after its eras
   assert.deepEqual(app.prompts.map((prompt) => prompt.includes(FACT)), [false, true, false, false]);
 });
 
+check("calls that share an id keep their own results", async (app) => {
+  await app.tellFact();
+  const calls = [LOOK_UP, REFUND, LOOK_UP].map((reply) => ({ ...reply, id: "call_0" }));
+  await app.ask({ question: "Surgery on Monday." }, ...calls, { text: "Done." });
+  assert.match(app.prompts[3], /warfarin.*RF-1 is paid.*Nothing was found/);
+});
+
 check("an answer that repeats what was erased meanwhile is an error", async (app) => {
   await app.tellFact();
   const late = { text: "Your daily medication is warfarin.", meanwhile: () => app.send("DELETE", SPRING) };
@@ -139,6 +148,6 @@ for (const approved of [true, false])
 
     for (const _click of [1, 2]) assert.equal((await app.ask(request, { text: "Done." })).text, "Done.");
     assert.deepEqual([app.paid, app.prompts.length], [approved ? [7] : [], 2]);
-    assert.match(app.prompts[1], approved ? /RF-1 is paid/ : /denied/);
+    assert.match(app.prompts[1], approved ? /RF-1 is paid/ : /was denied, and has not run/);
     assert.doesNotMatch(app.prompts[1], /no stored result/);
   });

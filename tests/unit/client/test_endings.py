@@ -159,6 +159,11 @@ def test_a_fragment_replaces_no_answer(talk, reason):
         {"candidates": [{"content": {"role": "model", "parts": [{"text": "Take"}]}, "finishReason": reason}]},
         {"content": "Take", "finishReason": "other", "rawFinishReason": reason},
         {"content": "Take", "finishReason": {"unified": "other", "raw": reason}},
+        {
+            "steps": [
+                {"content": [{"type": "text", "text": "Take"}], "finishReason": "other", "rawFinishReason": reason}
+            ]
+        },
     ):
         assert talk.regenerate(answer.id).finish(reply).unfinished == "failed"
     assert talk.begin_turn("How do I get there?", idempotency_key="1").answer == answer

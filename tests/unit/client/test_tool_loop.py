@@ -97,5 +97,6 @@ def test_the_scripted_model_rejects_a_reply_that_has_lost_its_reasoning(memory, 
 def test_a_turn_runs_with_whatever_a_client_returns(memory, ask, tenant, api, mode):
     turn = memory.conversation("shop", user=tenant).begin_turn("Refund order 7.")
     tools = {name: partial(lambda result, **_order: result, result) for name, result in RESULTS.items()}
-    assert "".join(turn.stream(partial(ask, api, mode, is_read=False), tools)) == WORDS * 2 + ANSWER
+    shown = "".join(turn.stream(partial(ask, api, mode, is_read=False), tools))
+    assert shown == f"{WORDS}\n\n{WORDS}\n\n{ANSWER}"
     assert turn.answer.text == ANSWER
