@@ -53,7 +53,7 @@ class Side:
     def time_turns(self, number: int) -> Cost:
         """Begin a chat and continue it. Return the cost of both turns."""
         chat = self._memory.conversation(f"chat {number}", user="ann")
-        cost = {}
+        cost: Cost = {}
         for kind in _KINDS:
             start, round_trips = time.perf_counter(), self._relay.round_trips
             chat.begin_turn(next(self._questions)).finish(next(self._answers))

@@ -87,7 +87,7 @@ class _Pipeline:
     async def time_steady(self, texts: Sequence[str], rate: float) -> dict[str, float]:
         """Publish at a rate, and time the first message of each second."""
         cpu_before, started_at = read_cpu_seconds([self._worker]), time.monotonic()
-        timings = []
+        timings: list[asyncio.Task[float]] = []
         for number, text in enumerate(texts):
             await asyncio.sleep(started_at + number / rate - time.monotonic())
             published_at = time.monotonic()
