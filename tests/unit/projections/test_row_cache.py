@@ -90,8 +90,6 @@ def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
 
 
 def test_rows_are_answered_as_the_last_batch_left_them(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All of those that are asked for are known, or the tables are read."""
-
     def rows(*wanted: str) -> Sequence[object]:
         return asyncio.run(opened.store.rows(0, wanted))
 
@@ -105,7 +103,7 @@ def test_rows_are_answered_as_the_last_batch_left_them(opened: Opened, monkeypat
     monkeypatch.setattr(row_cache, "_MAX_ROWS", 1)
     opened.apply(Put("d", {"n": 4}), Put("e", {"n": 5}))
     assert rows("d", "e", "b") == [{"n": 4}, {"n": 5}, {"n": 2, "m": 3}]
-    assert len(opened.store._fresh._rows) == 1  # type: ignore[union-attr]
+    assert len(opened.store._cache._rows) == 1  # type: ignore[union-attr]
 
 
 def test_cleared_views_are_cleared_in_memory_too(opened: Opened) -> None:
@@ -114,3 +112,42 @@ def test_cleared_views_are_cleared_in_memory_too(opened: Opened) -> None:
     opened.store.clear()
     assert opened.page() == []
     assert asyncio.run(opened.store.rows(0, [KEY])) == [None]
+
+
+def test_a_row_is_read_from_its_table_once(opened):
+    opened.store._cache.forget()
+    opened.apply(Put("a", {"n": 1}))
+    before = opened.reads
+    for _ in range(2):
+        assert asyncio.run(opened.store.rows(0, [KEY, "a"])) == [{"id": "t-1"}, {"n": 1}]
+    assert opened.reads == before + 1
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_guarantee_7_a_row_that_is_erased_while_it_is_read_is_not_cached(has_begun):
+    cache = RowCache()
+    cache.finish_batch({"other": '{"n":1}'})
+    table = {"secret": {"text": "quokka"}, "other": {"n": 1}}
+    if has_begun:
+        cache.begin_batch([Drop("secret")])
+
+    def select_and_erase(wanted):
+        rows = {key: table[key] for key in wanted if key in table}
+        if table.pop("secret", None):
+            cache.begin_batch([Drop("secret")])
+            cache.finish_batch({})
+        return row_cache.StoredRows(rows, dict.fromkeys(rows, 20))
+
+    assert cache.read_through(["secret", "other"], select_and_erase) == {"other": {"n": 1}}
+    assert "quokka" not in repr(vars(cache))
+
+
+def test_guarantee_7_an_erasure_is_seen_although_its_absence_was_cached(opened):
+    index, key = keys.index("erased-owners", "acme"), keys.owner("acme", "o-1")
+    before = opened.reads
+    for _ in range(2):
+        assert asyncio.run(opened.store.page(0, index)) == []
+    assert opened.reads == before + 1
+
+    opened.apply(Put(key, {"id": "o-1"}), Rank(key, "tenant", index, 1))
+    assert asyncio.run(opened.store.page(0, index)) == [(1, key, {"id": "o-1"})]
