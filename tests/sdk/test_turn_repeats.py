@@ -8,9 +8,9 @@ import pytest
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.service.conversations.use_cases import Conversations
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.turns import pairs
+from mnemolog.service.turns.replies import Replies
 from tests.support.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
@@ -156,7 +156,7 @@ def test_a_repeat_completes_a_regeneration_that_was_cut_off(monkeypatch):
         talk = memory.conversation("chat", user="ann")
         old = talk.begin_turn("Tea?").finish("Green.")
         with monkeypatch.context() as patch:
-            patch.setattr(Conversations, "delete_message", fail)
+            patch.setattr(Replies, "_remove", fail)
             with pytest.raises(Invalid, match="cut off"):
                 talk.regenerate(old.id, idempotency_key="1").finish("Black.")
         assert list_texts(talk) == ["Tea?", "Green.", "Black."]
