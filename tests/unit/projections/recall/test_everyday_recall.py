@@ -5,6 +5,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from mnemolog import Memory
+from tests.support import models
+from tests.support.careful_model import CarefulModel, say
 
 pytestmark = pytest.mark.unit
 NOW = datetime(2026, 6, 17, 15, tzinfo=UTC)
@@ -100,6 +102,19 @@ def test_a_filtered_withdrawn_or_erased_statement_stays_out(memory):
     memory.undo(conversation=withdrawn.conversation).apply()
     memory.conversation(erased.conversation).delete()
     assert recall(memory, RECIPE, where={"private": {"$ne": True}}) == [DIET]
+
+
+def test_a_statement_whose_memory_was_removed_comes_only_when_it_is_asked_for():
+    notes = {"Porto": "The user lives in Porto.", "dogs": "The user has two dogs."}
+    with models.serving() as served, Memory(":memory:", extract_url=served.url, extract_model="m") as folder:
+        served.says = CarefulModel(notes, [])
+        memory = folder.for_user("ann")
+        memory.delete(say(memory, "home", "I live in Porto.").added[0].id)
+        memory.retire(say(memory, "pets", "I have two dogs.").added[0].id)
+        tell(memory, DIET)
+
+        assert recall(memory, RECIPE) == [DIET]
+        assert "I live in Porto." in recall(memory, "Where do I live?")
 
 
 def test_a_secret_comes_only_when_it_is_asked_for(memory):

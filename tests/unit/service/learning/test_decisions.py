@@ -160,6 +160,46 @@ def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
     assert HOME in recall(person, where={"channel": {"$ne": "shop"}})
 
 
+def test_a_filter_holds_for_the_answers_to_a_marked_question(person):
+    _, answer = take_turn(person, "turn", ADDRESS, metadata={"channel": "clinic"})
+    person.conversation("turn").regenerate(answer.id).finish("Alder Row is nice.")
+    person.conversation("added").add("user", ADDRESS, metadata={"channel": "clinic"})
+    person.conversation("added").add("assistant", "Alder Row is quiet.")
+
+    assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}}, threshold=0)
+    assert recall(person, where={"channel": {"$ne": "shop"}}, threshold=0).count("Alder Row is") == 2
+
+
+def test_a_filter_holds_for_an_echo_but_not_for_every_answer_that_saw_the_source(person):
+    person.add(HOME, metadata={"private": True}, pinned=True)
+    take_turn(person, "echo", "Where do I live?", "At 12 Alder Row.")
+    take_turn(person, "other", "Where do otters live?", "They live in rivers.")
+
+    public = recall(person, where=PUBLIC, threshold=0)
+    assert "Alder" not in public
+    assert "rivers" in public
+
+
+def test_marking_a_memory_keeps_out_the_turns_that_have_said_it(person):
+    say(person, "first", ADDRESS, "Alder Row is nice.")
+    say(person, "again", "I live at 12 Alder Row.")
+    (entry,) = person.list()
+
+    person.update(entry.id, metadata={"private": True})
+    assert "Alder" not in recall(person, where=PUBLIC, threshold=0)
+    person.update(entry.id, metadata={"private": False})
+    assert ADDRESS in recall(person, where=PUBLIC, threshold=0)
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_an_answer_that_has_a_forgotten_fact_from_its_own_chat_stays_out(person, is_erased):
+    (fact,) = say(person, "home", ADDRESS, "Noted.", "Where do I live?", "At 12 Alder Row.").added
+    say(person, "request", REQUEST)
+    if is_erased:
+        person.delete(fact.id)
+    assert "Alder" not in recall(person, threshold=0)
+
+
 def test_copied_keys_hold_in_searches_and_lists_and_are_no_edit(person):
     (entry,) = tell(person, "home", ADDRESS, private=True, channel="clinic")
     assert entry.metadata == {"private": True}
