@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from mnemolog.domain.bookkeeping import NOTE_MARKS, STEP_NOTE
+from mnemolog.domain.bookkeeping import ERASED_STEP, NOTE_MARKS, STEP_NOTE
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.refs import RECEIPTS, REF
 from mnemolog.domain.speech import NO_WORDS
@@ -136,7 +136,8 @@ def test_an_undo_lists_no_note(call, context):
 
 
 @pytest.mark.usefixtures("story")
-def test_no_count_has_a_note(call, operator):
+def test_no_count_has_a_note(add, call, operator):
+    add(NO_WORDS, {ERASED_STEP: True}, role="tool")
     exported = call("people.export", user="ann")["messages"]
     assert {mark for message in exported for mark in message.get("metadata", ())} >= set(NOTE_MARKS)
 
