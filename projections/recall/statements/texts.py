@@ -36,6 +36,10 @@ _DATE_OR_AMOUNT = re.compile(
     r"\b(?:(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d|\d{1,3}[ .]?000)\b(?![ .-]?\d)"
 )
 _LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
+_NUMBER_WORD = "|".join(
+    word for language in LANGUAGES if language.spaced for word in re.findall(r"\w{3,}", language.counts)
+)
+_SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b", re.IGNORECASE)
 _CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
 """What may be a short code, but may as well be a price or the name of a product."""
 _LOG_ENTRIES, _VARIED_LOG_ENTRIES = 5, 12
@@ -78,7 +82,8 @@ def may_give_secret(text: str, secrecy: float) -> bool:
     `secrecy` is the value of the model's probe. Doubt counts as yes, because a question for the text still finds it.
     """
     text = text[:_READ_CHARACTERS]
-    if _NAMED_SECRET.search(text) or _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or mask_secrets(text) != text:
+    has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
+    if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
         return True
     if _CODE.search(text):
         return secrecy >= WEIGHTS.secret_with_code

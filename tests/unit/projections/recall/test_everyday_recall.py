@@ -120,10 +120,32 @@ def test_a_statement_whose_memory_was_removed_comes_only_when_it_is_asked_for():
 def test_a_secret_comes_only_when_it_is_asked_for(memory):
     secrets = ["My password is plum-kettle-88.", "my pin is 4471", "my card is 4111 1111 1111 1111"]
     secrets += ["our garage opens with 7719", "my gate code is otter", "I'm 40 and my ID is X1234567"]
+    secrets += ["I cycle to work, and my bike is on nine three three"]
     facts = ["I was born in 1984", "I have an iPhone 15", "I earn 120000 a year"]
     tell(memory, *secrets, *facts)
     assert recall(memory, RECIPE) == facts
     assert "my pin is 4471" in recall(memory, "What is my pin?")
+
+
+def test_a_secret_in_ordinary_words_stays_out_and_a_rare_name_is_none(memory):
+    gate = "The courier gets through the gate by pressing two five eight zero"
+    facts = ["We've moved: 8 Harbour Road, Whitby.", "Mr Okafor. He doesn't allow calculators"]
+    tell(memory, gate, "For the shared finance mailbox we all sign in as fin with Winter is coming", *facts)
+    assert recall(memory, RECIPE) == facts
+    assert gate in recall(memory, "What gate code did I give you?")
+
+
+def test_what_may_be_a_secret_reaches_no_request_of_another_kind(memory):
+    tell(memory, "To get on my work computer I type in my dog's name twice, rexrex")
+    assert not recall(memory, RECIPE)
+
+
+def test_the_reply_to_a_check_of_identity_is_no_statement(memory):
+    chat = memory.conversation("support")
+    chat.add("assistant", "For verification, what is the name of your first school?")
+    chat.add("user", "Bristol Grammar")
+    tell(memory, DIET)
+    assert recall(memory, RECIPE) == [DIET]
 
 
 def test_a_good_match_brings_no_secret_that_matches_by_chance(memory):
@@ -179,6 +201,13 @@ def test_a_named_day_or_month_gets_its_entries(log):
 
     in_march = {text for time, text in CHECK_INS.items() if time.month == 3}
     assert in_march <= set(recall(log, "What was my weight in March?", budget=500))
+
+
+def test_a_named_day_gets_an_entry_that_only_its_date_finds_but_no_secret(memory):
+    store_chat(memory, "2026-06-01", ["Wordle in three"])
+    store_chat(memory, "2026-06-02", ["Wordle in five", "my password is otter"])
+    memory.wait_indexed()
+    assert recall(memory, "How many attempts did I need on 2 June?", statements=False) == ["Wordle in five"]
 
 
 def test_one_long_chat_hides_neither_later_news_nor_the_other_chats_of_its_period(memory):
