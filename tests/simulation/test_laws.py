@@ -5,7 +5,6 @@ import pkgutil
 from functools import partial, wraps
 
 import pytest
-from tests.support.laws.limits import LIMITS, find_limit
 
 from mnemolog import client, integrations
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
@@ -14,6 +13,7 @@ from tests.support.laws import adapters
 from tests.support.laws.engine import Engine
 from tests.support.laws.examples import EXAMPLES
 from tests.support.laws.learner import serve_learner
+from tests.support.laws.limits import LIMITS, find_limit
 from tests.support.laws.oracle import Law
 from tests.support.laws.readers import READERS
 from tests.support.laws.rows import OPERATIONS, ROWS, WORLD

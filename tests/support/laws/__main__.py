@@ -4,10 +4,9 @@ import sys
 from functools import partial
 from itertools import pairwise
 
-from tests.support.laws.limits import find_limit
-
 from tests.support.laws.engine import Engine
 from tests.support.laws.learner import serve_learner
+from tests.support.laws.limits import find_limit
 from tests.support.laws.steps import parse_story
 from tests.support.laws.stores import FolderStore
 

@@ -105,6 +105,11 @@ def _undo(story, things, **selection):
     story.send_twice(plan.apply)
     story.undos.append(AppliedUndo(plan.id, story.label, things[0], story.shown["context"]))
 
+    # An undone edit gives back what it had abandoned. The row "edit and take back" checks that all of it returns.
+    for thing in things:
+        if story.rows[thing.label] == "edit":
+            story.expect.may_change_at(story.expect.list_changes(thing.label))
+
     # What an undone correction or request had taken away is recalled again, if its message is still there.
     decisions = {thing.label for thing in things if thing.role != "memory"}
     for ban in story.expect.lift(lambda ban: ban.cause in decisions):
