@@ -18,7 +18,10 @@ SUITE = {
     "system/benchmarks/test_timed.py": "def test_timed(): pass",
     "system/hooks/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
     "system/folder/test_kill.py": "def test_guarantee_9_a(): pass",
-    "system/kafka/test_killing.py": "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass",
+    "system/kafka/test_killing.py": (
+        "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass\n"
+        "def test_a_projector_that_is_cut_off(): pass"
+    ),
     "system/kafka/test_kafka_log.py": "def test_guarantee_7_what_was_erased_leaves_the_files(): pass",
     "sdk/test_sap_guide.py": "@pytest.mark.parametrize('x', ['kafka'])\ndef test_sdk(x): pytest.skip('no Java')",
 }
@@ -45,13 +48,13 @@ def run_suite(folder, files, *options):
 @pytest.mark.parametrize(
     ("options", "code", "output"),
     [
-        (["--minutes=0"], 0, ["6 passed, 3 skipped", "came first: tests/system/test_late.py", "limit cut 1 tests"]),
-        (["--essential"], 1, ["1 failed, 7 passed", "essential. Skipped: no Java", "1 no Codex"]),
-        (["--nightly=7", "-v"], 0, ["8 passed, 2 skipped", "test_timed PASSED"]),
+        (["--minutes=0"], 0, ["7 passed, 3 skipped", "came first: tests/system/test_late.py", "limit cut 1 tests"]),
+        (["--essential"], 1, ["1 failed, 8 passed", "essential. Skipped: no Java", "1 no Codex"]),
+        (["--nightly=7", "-v"], 0, ["9 passed, 2 skipped", "test_timed PASSED"]),
         (["tests/system/benchmarks"], 0, ["1 passed"]),
         (["--essential", "tests/system"], 4, ["no test matches"]),
         (["-m", "not medium and not slow"], 0, ["1 passed, 1 skipped"]),
-        (["-m", "medium or slow", "--minutes=0", "-v"], 0, ["test_medium PASSED", "5 passed, 2 skipped"]),
+        (["-m", "medium or slow", "--minutes=0", "-v"], 0, ["test_medium PASSED", "6 passed, 2 skipped"]),
     ],
 )
 def test_only_other_slow_tests_may_be_left_out(tmp_path, options, code, output):
@@ -63,7 +66,7 @@ def test_only_other_slow_tests_may_be_left_out(tmp_path, options, code, output):
 @pytest.mark.parametrize(
     ("source", "options", "code", "output"),
     [
-        ("", [], 0, "7 passed, 1 skipped, 1 xfailed"),
+        ("", [], 0, "8 passed, 1 skipped, 1 xfailed"),
         ("", ["--minutes=0"], 1, "was skipped: the time limit came first"),
         ("", ["-k", "quick"], 4, "needs every test"),
         ("", ["tests/unit"], 4, "no test matches"),
