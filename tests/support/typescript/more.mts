@@ -1,5 +1,5 @@
 // This continues the programs of docs/connect/http.md. The test compares what it prints.
-import { jsonSchema, type LanguageModel, streamText, tool } from "ai";
+import { jsonSchema, type LanguageModel, streamText, tool, type ToolSet } from "ai";
 
 const path = { name: "edited" };
 const first = unwrap(await memory.POST("/conversations/{name}/turns", {
@@ -44,15 +44,18 @@ const scripted: LanguageModel = {
 };
 console.log((await chat(scripted, "Which tea is mild?")).text);
 
-// A stream that ends after its call is a step. With a further step of the SDK's own loop, it is the answer.
-const stock = tool({ inputSchema: jsonSchema<{ tea: string }>({ type: "object" }), execute: async () => 3 });
-for (const most of [1, 2]) {
+// A stream that ends after its call is a step, which offers the call unless the SDK has run it.
+// With a further step of the SDK's own loop, it is the answer.
+const inputSchema = jsonSchema<{ tea: string }>({ type: "object" });
+const declared: ToolSet = { stock: tool({ inputSchema }) };
+const executed: ToolSet = { stock: tool({ inputSchema, execute: async () => 3 }) };
+for (const [tools, most] of [[declared, 1], [executed, 1], [executed, 2]] as const) {
   const begun = unwrap(await memory.POST("/conversations/{name}/turns", {
     params: { path },
     body: { question: "Any Assam?", instructions: "Be terse.", window: 8000 },
   }));
   const { fullStream } = streamText({
-    model: scripted, system: begun.system, messages: begun.dialogue, tools: { stock },
+    model: scripted, system: begun.system, messages: begun.dialogue, tools,
     stopWhen: ({ steps }) => steps.length === most,
   });
   const events = [];

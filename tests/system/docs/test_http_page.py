@@ -104,6 +104,7 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
         "2 user",
         "Green tea.",
         '["Let me look. ",["stock(Assam)"],false]',
+        '["Let me look. ",[],false]',
         '["Let me look. Three tins.",[],false]',
         "unknown,unknown",
         "stored,stored",
