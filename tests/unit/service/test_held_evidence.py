@@ -5,6 +5,10 @@ import pytest
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Conflict
+from mnemolog.folder.sharing.publishing import FolderPublishing
+from mnemolog.producers import Publisher
+from mnemolog.settings.settings import Settings
+from tests.support.served_folder import serve_folder
 from tests.support.turns import call_tool
 
 pytestmark = pytest.mark.unit
@@ -60,3 +64,29 @@ def test_a_sweep_and_its_preview_spare_only_the_evidence(memory, operate):
     operate("people release bob")
     operate("retention sweep")
     assert not memory.list(user=SHARED)
+
+
+def test_a_deletion_that_is_published_to_the_log_takes_no_shared_memory_during_a_hold(memory, operate, tmp_path):
+    rule, _ = memory.list(user=SHARED)
+    note = memory.add("Ann likes tea.", user="ann")
+
+    with Publisher(FolderPublishing(Settings(data=tmp_path, model="hashing"), "local", "agent/shop")) as publisher:
+        publisher.delete_memory(memory_id=rule.id)
+        publisher.publish("owner.erase-owner.v1", {"target": {"agent": "assistant", "invoker": SHARED}})
+        publisher.outcome(publisher.delete_memory(memory_id=note.id))
+        assert (memory.count(user=SHARED), memory.count(user="ann")) == (2, 0)
+
+        operate("people release bob")
+        publisher.outcome(publisher.delete_memory(memory_id=rule.id))
+        assert memory.count(user=SHARED) == 1
+
+
+def test_a_server_lets_a_published_deletion_take_all_but_the_evidence(memory, tmp_path):
+    rule, other_rule = memory.list(user=SHARED)
+    memory.close()
+
+    with serve_folder(tmp_path) as url, Publisher(url) as publisher, Memory(url) as served:
+        publisher.delete_memory(memory_id=rule.id)
+        publisher.publish("owner.erase-owner.v1", {"target": {"agent": "assistant", "invoker": SHARED}})
+        publisher.outcome(publisher.delete_memory(memory_id=other_rule.id))
+        assert served.list(user=SHARED) == [rule]
