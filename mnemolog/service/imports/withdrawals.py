@@ -16,6 +16,9 @@ from mnemolog.service.imports.ids import OwnerIds, is_imported_undo
 from mnemolog.service.ports import Ports
 from mnemolog.service.turns.pairs import read_answers
 
+_ARRIVAL_MICROSECONDS = 2
+"""The facts of one command are a microsecond apart: here a message, its reading and its withdrawal."""
+
 
 class WithdrawalFinder:
     """Compares the messages of one part of an export with the stored ones."""
@@ -33,10 +36,11 @@ class WithdrawalFinder:
         source_undo = exported.undo or exported.group
         last_undo = stored.get("undo") or ""
         if exported.withdrawn:
-            names = source_undo, ids.translate_undo_unmarked(source_undo)
-            is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in names}
+            unmarked = ids.translate_undo_unmarked(source_undo)
+            is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in (source_undo, unmarked)}
+            is_allowed = is_allowed and stored["id"] not in await self._list_changed(unmarked)
         else:
-            is_allowed = exported.undo is not None and is_imported_undo(last_undo)
+            is_allowed = exported.undo is not None and await self._is_imported(last_undo, stored)
 
         undo = ids.translate_undo(source_undo)
         if not is_allowed or stored["id"] in await self._list_changed(undo):
@@ -48,6 +52,13 @@ class WithdrawalFinder:
         rows = await read_answers(self._ports, self._tenant, question)
         said_at = from_text(answer.created)
         return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
+
+    async def _is_imported(self, undo: str, stored: MessageRow) -> bool:
+        """Tell whether an undo came with an import. Up to 0.6.0, that shows only if the message arrived withdrawn."""
+        if is_imported_undo(undo):
+            return True
+        undone_at = await self._ports.provenance.find_undo_time(self._tenant, undo, stored)
+        return "said" in stored and undone_at <= stored["created"] + _ARRIVAL_MICROSECONDS
 
     async def _list_changed(self, undo: str) -> set[str]:
         if undo not in self._changed_ids:

@@ -5,6 +5,7 @@ import uuid
 import pytest
 
 from mnemolog import Memory
+from mnemolog.service.imports.ids import OwnerIds
 
 pytestmark = pytest.mark.unit
 
@@ -73,3 +74,16 @@ def test_a_regenerated_answer_replaces_the_imported_one(source, copy, monkeypatc
     chat.regenerate(answer.id).finish("At nine.")
     for export in (source.export(), older):
         assert bring(export, copy) == ["When?", "At nine.", "Where?", "Here."]
+
+
+def test_the_reversal_of_an_undo_that_an_earlier_release_has_imported_arrives(source, copy, monkeypatch):
+    source.conversation("shop").begin_turn("When?").finish("At seven.")
+    undo = source.undo(conversation="shop").apply()
+    older = source.export()
+    with monkeypatch.context() as patch:
+        patch.setattr(OwnerIds, "translate_undo", OwnerIds.translate_undo_unmarked)
+        assert bring(older, copy) == []
+
+    source.undo(of=undo.id).apply()
+    for export in (source.export(), older):
+        assert bring(export, copy) == ["When?", "At seven."]

@@ -1,0 +1,38 @@
+"""Retire the stored memories that a newer export shows to be taken back.
+
+Usually a memory's own history brings its retirement. It cannot if the memory was erased at the source, or was pinned or
+tagged at the destination. Then the request to forget leads to it, or else the verdict on its message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mnemolog.domain.export_format import ExportedMemory, ExportedMessage
+from mnemolog.domain.ports.queries import MemoryRow, date_memory
+from mnemolog.domain.values.times import from_text
+from mnemolog.service.imports.ids import get_fingerprint
+from mnemolog.service.verdicts import make_state
+
+
+def select_retracted(new: ExportedMemory, stored: Iterable[MemoryRow]) -> list[MemoryRow]:
+    """Return the earlier members of a new memory's lineages that are still current, if it is a retraction."""
+    if new.learned is None or new.learned.kind != "retraction" or new.retired == "undone":
+        return []
+
+    lineages = {get_fingerprint(name) for name in (new.learned.lineage, *new.learned.joins)}
+    members = [row for row in filter(_is_retractable, stored) if get_fingerprint(row["learned"]["lineage"]) in lineages]
+    earlier = [row for row in members if date_memory(row) <= from_text(new.created)]
+    return [row for row in earlier if row["agent"] == new.agent and not make_state(row).is_retraction]
+
+
+def select_lost(message: ExportedMessage, learned: Iterable[MemoryRow]) -> list[MemoryRow]:
+    """Return the current memories that cite a forgotten or outdated message, and that the source no longer has."""
+    remaining = set(map(get_fingerprint, message.cited_by))
+    citing = [row for row in learned if get_fingerprint(message.id) in map(get_fingerprint, row["learned"]["cites"])]
+    return [row for row in citing if _is_retractable(row) and get_fingerprint(row["id"]) not in remaining]
+
+
+def _is_retractable(row: MemoryRow) -> bool:
+    state = make_state(row)
+    return "learned" in row and not state.retired and (state.is_tagged_fact or not (state.edited or state.kept))
