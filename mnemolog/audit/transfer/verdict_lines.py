@@ -138,7 +138,9 @@ class VerdictPlanner:
 def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) -> Command | None:
     """Return the command that repeats a message's last reading with the verdicts that it lacks, if it lacks any."""
     added = facts[0].payload
-    missing: dict[str, Any] = {name: by for name, by in listed.items() if name not in _fold_verdicts(facts)}
+    recorded = _fold_verdicts(facts)
+    # Ids sort by time, and a later request may stand for one that was undone.
+    missing: dict[str, Any] = {name: by for name, by in listed.items() if by > recorded.get(name, "")}
     if not missing or not isinstance(added, MessageAdded):
         return None
 

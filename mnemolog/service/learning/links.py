@@ -32,6 +32,7 @@ class Link(TypedDict, total=False):
     follows: EarlierSentence
     says_less: bool
     twins: list[Given | EarlierSentence]
+    forgets: list[str]
 
 
 def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Sequence[Match]]) -> list[Link]:

@@ -17,7 +17,7 @@ def correct(story, thing):
 
 
 def ask_to_forget(story, thing):
-    is_wish = _need_learned(story, thing).kind == "wish"
+    is_wish = not _has_lost_memory(story, thing) and _need_learned(story, thing).kind == "wish"
     request = _follow_up(story, thing, "retraction")
     _teach(story, request, f"Please forget my {thing.topic}, {request.fact}.")
 
@@ -37,11 +37,20 @@ def end_wish(story, thing):
 
 
 def say_again(story, thing):
-    need(_need_learned(story, thing).kind == "fact" and story.list_related(thing) == [thing])
+    entry = _need_learned(story, thing)
+    need(entry.kind == "fact" and story.list_related(thing) == [thing])
     question = story.need_question(thing)
     repetition = _follow_up(story, thing, "repetition")
     _teach(story, repetition, f"{question.text} Mind that, {repetition.fact}.")
     _expect_copy(story, thing)
+    assert entry.text in [other.text for other in story.me.list(where=entry.metadata or None)], "a filter has lost it"
+
+
+def _has_lost_memory(story, thing):
+    """Tell whether a learned fact's memory was deleted or retired, or has expired, while its message is recalled."""
+    causes = {story.rows.get(ban.cause) for ban in story.expect.bans if ban.word == thing.fact}
+    is_lost = not causes.isdisjoint({"delete memory", "retire", "memories expire"})
+    return is_lost and story.rows[thing.label] == "learned" and not story.need_question(thing).withdrawn
 
 
 def _need_learned(story, thing):

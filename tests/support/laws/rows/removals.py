@@ -89,6 +89,7 @@ def undo_since(story, thing):
     """Undo the end of the chat "home". That also takes what a model has learned while it read the end."""
     things = need(story.list_things("home", since=thing.label))
     need(things != story.list_things("home"))
+    need("move" not in story.rows.values())  # By `since`, an undo cannot tell imported writes apart.
     _undo(story, things, conversation="home", since=story.need_question(thing).created)
     if story.last_learned.get("home", "") >= things[0].label:
         story.expect.may_unlearn(story.list_things("home"))
@@ -151,6 +152,8 @@ def edit(story, thing):
 
     new = story.add_thing(chat=thing.chat)
     story.take_turn(new, new.text, edits=question.id)
+    if story.rows[thing.label] in {"confided", "marked"}:
+        story.expect.never(new.fact, View.PUBLIC)
     _expect_turns_taken(story, abandoned, View.MODELS, with_copies=False)
 
 

@@ -34,7 +34,7 @@ PUBLIC = {"private": {"$ne": True}}
 @pytest.fixture(scope="module")
 def memory():
     with models.serving() as served:
-        served.says = CarefulModel(NOTES, [(HOME, FORGET), (HOME, NEW_HOME), (FRENCH, ANY_LANGUAGE)])
+        served.says = CarefulModel(NOTES, [(HOME, FORGET), (ADDRESS, FORGET), (HOME, NEW_HOME), (FRENCH, ANY_LANGUAGE)])
         settings = {"learn_metadata": "private, project"}
         with Memory(
             ":memory:", model="hashing", extract_url=served.url, extract_model="m", settings=settings
@@ -240,3 +240,65 @@ def test_no_reader_of_a_model_shows_a_spent_request(memory, person, name):
         return [*results, entries, await find_memories(opened, query["query"], name, "assistant", 5)]
 
     assert [("chess" in str(found), "Alder" in str(found)) for found in asyncio.run(read())] == [(True, False)] * 5
+
+
+def test_an_edit_inherits_the_callers_metadata(person):
+    question, _ = take_turn(person, "home", "I lve at 12.", metadata={"private": True, "try": 1}, pending=True)
+    edit, _ = take_turn(person, "home", ADDRESS, edits=question.id, metadata={"try": 2})
+    assert edit.metadata == {"private": True, "try": 2}
+
+
+@pytest.mark.parametrize("way", ["delete", "retire"])
+def test_a_request_reaches_only_its_own_statement_among_those_without_a_memory(person, way):
+    for entry in say(person, "home", ADDRESS, "Alder Row is nice.", "I play chess.").added:
+        getattr(person, way)(entry.id)
+    (request,) = say(person, "request", REQUEST).retractions
+
+    text = person.context("Do I play chess at Alder Row?", threshold=0).text
+    assert ("chess" in text, "Alder" in text) == (True, False)
+    assert ADDRESS in [item.text for item in person.plan_erasure(about=request.id).items]
+
+
+def test_a_second_request_counts_after_the_first_was_undone_also_in_a_copy(memory, person, name):
+    person.delete(say(person, "home", ADDRESS).added[0].id)
+    say(person, "request", REQUEST)
+    person.undo(conversation="request").apply()
+    assert ADDRESS in recall(person)
+
+    older = person.export()
+    say(person, "again", REQUEST)
+    for export in (older, person.export(), older):
+        memory.import_person(export, user=f"copy of {name}")
+    assert "Alder" not in recall(person) + recall(memory.for_user(f"copy of {name}"))
+
+
+@pytest.mark.parametrize("part_bytes", [1, 1_000_000])
+@pytest.mark.parametrize("erased", [None, "fact", "request"])
+def test_a_second_import_brings_a_request_to_a_pinned_copy(memory, person, monkeypatch, erased, part_bytes):
+    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    fact, _ = say(person, "home", f"{ADDRESS} I play chess.").added
+    copy = memory.for_user(f"copy of {person.user}")
+    memory.import_person(person.export(), user=copy.user)
+    copy.update(copy.list()[0].id, pinned=True)
+
+    (request,) = say(person, "request", REQUEST).added
+    if erased:
+        person.delete(fact.id if erased == "fact" else request.id)
+    assert not memory.import_person(person.export(), user=copy.user).problems
+    assert list_texts(copy) == list_texts(person)
+    assert "Alder" not in recall(copy)
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_reversal_leaves_out_what_was_learned_again(person, is_forgotten):
+    chat = person.conversation("home")
+    chat.add("user", ADDRESS)
+    last = chat.add("user", "I play chess.")
+    chat.learn()
+    undo = person.undo(conversation="home", since=last.created).apply()
+    chat.learn()
+    if is_forgotten:
+        say(person, "request", REQUEST)
+
+    assert [conflict.text for conflict in person.undo(of=undo.id).apply().conflicts] == [HOME]
+    assert list_texts(person) == [FORGET if is_forgotten else HOME, CHESS]
