@@ -48,8 +48,6 @@ def find_day_words(texts: TermIndex, days: Sequence[DayName]) -> Places:
     """Return the positions of the texts that have the number and the month of one of the days, however long."""
     places = [np.zeros(0, np.intp)]
     for day in days:
-        with_number, with_month = (
-            np.concatenate(texts.list_texts(terms(list(words), asked=True, whole=True))) for words in day
-        )
-        places.append(np.intersect1d(with_number, with_month))
+        with_number, with_month = (texts.count_terms(terms(list(words), asked=True, whole=True)) > 0 for words in day)
+        places.append(np.flatnonzero(with_number & with_month))
     return np.concatenate(places)

@@ -265,7 +265,8 @@ def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
     newest: dict[str, RankedMemory] = {}
     for hit in hits:
         text = fold_text(hit.memory["content"])
-        newest[text] = max(newest.get(text, hit), hit, key=lambda duplicate: date_memory(duplicate.memory))
+        if text not in newest or date_memory(hit.memory) > date_memory(newest[text].memory):
+            newest[text] = hit
     return list(newest.values())
 
 

@@ -31,7 +31,8 @@ UNSPACED = "".join(f"{chr(first)}-{chr(last)}" for first, last in UNSPACED_RANGE
 """The same, for a class in a regular expression."""
 _UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
 _RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
-_ASCII_RUN = re.compile("()([0-9A-Za-z]+)")
+_ASCII_WORD = re.compile("[0-9A-Za-z]+")
+_ASCII_RUN = re.compile(f"()({_ASCII_WORD.pattern})")
 _OPTIONAL = re.compile(
     "[\u0300-\u036f"  # accents
     "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
@@ -80,6 +81,8 @@ def find_runs(folded_text: str) -> list[tuple[str, str]]:
 
 def find_words(folded_text: str) -> list[str]:
     """Return the words of a text. A run of an unspaced script counts as one."""
+    if folded_text.isascii():
+        return _ASCII_WORD.findall(folded_text)
     return [unspaced or word for unspaced, word in find_runs(folded_text)]
 
 

@@ -95,11 +95,9 @@ def asks_for_secret(question: str) -> bool:
     return _ASKED_SECRET.search(question) is not None
 
 
-def mark_first_person(table: MessageTable) -> Mask:
-    """Return which messages have a word such as "I" or "our"."""
-    marked = np.zeros(len(table), bool)
-    marked[np.concatenate(table.texts.list_texts(_code_first_person()))] = True
-    return marked
+def mark_first_person(table: MessageTable, among: Mask) -> Mask:
+    """Return which of some messages have a word such as "I" or "our"."""
+    return among & (table.texts.count_terms(_code_first_person(), start=int(among.argmax())) > 0)
 
 
 def mark_log(table: MessageTable, text: str) -> Mask:
@@ -107,9 +105,7 @@ def mark_log(table: MessageTable, text: str) -> Mask:
     all_words = split_words(text[:_READ_CHARACTERS])
     words = {word for word in all_words if word.isalpha() and not is_stop_word(word)}
     has_number = not all(map(str.isalpha, all_words))
-    shared = np.zeros(len(table.length), np.intp)
-    for places in table.texts.list_texts(terms(list(words), asked=True, whole=True)):
-        shared[places] += 1
+    shared = table.texts.count_terms(terms(list(words), asked=True, whole=True))
 
     length = len(text.encode())
     alike: Mask = ~table.by_assistant & (np.abs(table.length - length) <= _LOG_LENGTH_SLACK * length)
