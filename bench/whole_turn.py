@@ -71,9 +71,10 @@ class Lance:
 
     def __init__(self, folder: Path, texts: list[str], vectors: list[Vector]) -> None:
         import lancedb
+        from lancedb.index import FTS
 
         self._table = lancedb.connect(folder).create_table("messages", _make_rows(texts, vectors))
-        self._table.create_fts_index("text")
+        self._table.create_index("text", config=FTS())
 
     def add(self, texts: list[str], vectors: list[Vector]) -> None:
         """Make messages searchable."""
