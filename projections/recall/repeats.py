@@ -15,7 +15,7 @@ import numpy as np
 
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import Period, RankedMessage, Repeats
-from mnemolog.projections.recall.exchanges import find_exchanges, number_exchanges
+from mnemolog.projections.recall.exchanges import find_exchanges, mark_among, number_exchanges
 from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.topic import mark_periods
 
@@ -64,9 +64,11 @@ class RepeatFinder:
         if not repeated:
             return {}, {}
 
-        candidates = np.flatnonzero(self._showable & np.isin(table.text_number, table.text_number[repeated]))
+        candidates = np.flatnonzero(self._showable & mark_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
-        exchanges = find_exchanges(table, self._showable & np.isin(table.conversation, table.conversation[candidates]))
+        exchanges = find_exchanges(
+            table, self._showable & mark_among(table.conversation, table.conversation[candidates])
+        )
         is_reply = np.zeros(len(self._showable), bool)
         is_reply[exchanges.places] = True
         is_reply[exchanges.questions] = False
@@ -82,7 +84,7 @@ class RepeatFinder:
             if len(found) and not is_reply[place]:
                 copies[place] = found
 
-        asked = np.flatnonzero(np.isin(exchanges.questions, candidates)).tolist()
+        asked = np.flatnonzero(mark_among(exchanges.questions, candidates)).tolist()
         return copies, {unit[0]: unit[1:] for unit in map(exchanges.list_places, asked)}
 
 
