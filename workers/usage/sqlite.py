@@ -12,7 +12,7 @@ import asyncio
 import json
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decode_usage, encode_usage
@@ -51,10 +51,12 @@ class SqliteUsage:
     def __init__(self, path: Path, *, frozen: bool = False) -> None:
         """Open or create the table. A `frozen` file can only be read."""
         self._path = path
-        with self._translate_errors():
+        with self._translate_errors(), ExitStack() as on_failure:
             self._database = connect_frozen(path) if frozen else connect(path, durable=False)
+            on_failure.callback(self.disconnect)
             if not frozen:
                 self._database.executescript(_SCHEMA + _SLACK)
+            on_failure.pop_all()
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays."""
@@ -145,6 +147,10 @@ class SqliteUsage:
 
     async def close(self) -> None:
         """Close the file."""
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Close the file, without an event loop."""
         self._database.close()
 
     @contextmanager

@@ -63,7 +63,7 @@ def test_a_memory_that_has_lost_its_key_does_not_return_with_the_clock(
     tmp_path: Path, ahead: timedelta, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It had expired by the wrong clock, and the retention worker had not come yet."""
-    monkeypatch.setattr("mnemolog.server.retention.loop.EmbeddedRetention.run", lambda _: asyncio.sleep(0))
+    monkeypatch.setattr("mnemolog.server.retention.loop.RetentionLoop.run", lambda _: asyncio.sleep(0))
     with Memory(tmp_path) as memory:
         memory.add("Room A", user="ann", key="room", expires=datetime.now(UTC) + timedelta(minutes=10))
     add_with_clock_ahead(tmp_path, ahead, "Room B", user="ann", key="room")
