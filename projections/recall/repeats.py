@@ -15,7 +15,7 @@ import numpy as np
 
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import Period, RankedMessage, Repeats
-from mnemolog.projections.recall.exchanges import find_exchanges, mark_among, number_exchanges
+from mnemolog.projections.recall.exchanges import mark_among, share_exchanges
 from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.topic import mark_periods
 
@@ -66,14 +66,12 @@ class RepeatFinder:
 
         candidates = np.flatnonzero(self._showable & mark_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
-        exchanges = find_exchanges(
-            table, self._showable & mark_among(table.conversation, table.conversation[candidates])
-        )
+        exchanges, numbers = share_exchanges(table, self._showable)
         is_reply = np.zeros(len(self._showable), bool)
         is_reply[exchanges.places] = True
         is_reply[exchanges.questions] = False
         candidates = candidates[~is_reply[candidates]]
-        numbers = 2 * number_exchanges(table, exchanges) + table.by_assistant
+        numbers = 2 * numbers + table.by_assistant
         in_period = mark_periods(table.time, self._periods)
 
         copies = {}

@@ -1,0 +1,45 @@
+"""Let the searches of one context compute once what they have in common.
+
+The results are dropped when the searches end, since a query may repeat a text that is erased later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any, TypeVar, cast
+
+_T = TypeVar("_T")
+
+
+@dataclass(slots=True)
+class _Work:
+    results: dict[Hashable, Any] | None = field(default_factory=dict)
+
+
+_work = ContextVar[_Work | None]("work", default=None)
+
+
+@contextmanager
+def share_work() -> Iterator[None]:
+    """Share the results of `compute_once` within the body, and with the tasks that it starts."""
+    work = _Work()
+    token = _work.set(work)
+    try:
+        yield
+    finally:
+        work.results = None  # A background task that began here still has the context.
+        _work.reset(token)
+
+
+def compute_once(key: Hashable, compute: Callable[[], _T]) -> _T:
+    """Return the shared result under this key, which the caller must not change. Outside `share_work`, compute it."""
+    work = _work.get()
+    results = work.results if work else None
+    if results is None:
+        return compute()
+    if key not in results:
+        results[key] = compute()
+    return cast("_T", results[key])

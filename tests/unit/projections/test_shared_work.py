@@ -1,0 +1,16 @@
+"""Work that the searches of one context share."""
+
+from contextvars import copy_context
+
+from mnemolog.projections.shared_work import compute_once, share_work
+
+
+def test_a_result_is_shared_by_its_key_until_the_searches_end():
+    with share_work():
+        first = compute_once("a", object)
+        background = copy_context()
+        assert background.run(compute_once, "a", object) is first
+        assert compute_once("b", object) is not first
+
+    later = [background.run(compute_once, "a", object) for _ in range(2)]
+    assert len({first, *later, compute_once("a", object)}) == 4
