@@ -5,18 +5,21 @@ Run it after changing the examples, their fitting, or a built-in model. It downl
 
 from __future__ import annotations
 
+import json
 import tempfile
 from pathlib import Path
 
 from mnemolog.projections.recall.calibration.calibrator import locate_shipped, write_calibration
 from mnemolog.projections.recall.calibration.fitting import fit_calibration
+from mnemolog.projections.recall.calibration.secret_wording import WORDING_FILE, fit_wording
 from mnemolog.providers.embedding_model import load_embedder
 from mnemolog.settings.settings import Settings
 from tools.small_talk_centres import MODELS
 
 
 def main() -> None:
-    """Write a file for each model."""
+    """Write a file for each model, and one with the wording of secrets."""
+    WORDING_FILE.write_text(json.dumps(fit_wording()) + "\n", encoding="utf-8")
     with tempfile.TemporaryDirectory() as folder:
         for name in MODELS:
             embedder = load_embedder(Settings(data=Path(folder), model=name))

@@ -22,12 +22,8 @@ import numpy as np
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.files import write_atomically
 from mnemolog.projections.embedding.model_traits import find_traits, shorten_model_name
-from mnemolog.projections.recall.calibration.fitting import (
-    EXAMPLES_FILE,
-    Calibration,
-    fit_calibration,
-    take_fingerprint,
-)
+from mnemolog.projections.recall.calibration.examples import hash_examples
+from mnemolog.projections.recall.calibration.fitting import Calibration, fit_calibration, take_fingerprint
 
 _log = logging.getLogger(__name__)
 _RETRY_SECONDS = 60.0
@@ -102,7 +98,7 @@ def read_calibration(path: Path) -> Calibration | None:
         suppress(OSError, ValueError, KeyError, EOFError, BadZipFile),
         np.load(io.BytesIO(path.read_bytes())) as arrays,
     ):
-        if arrays["examples"] == _hash_examples():
+        if arrays["examples"] == hash_examples():
             return Calibration(*(arrays[name] for name in Calibration._fields))
     return None
 
@@ -110,7 +106,7 @@ def read_calibration(path: Path) -> Calibration | None:
 def write_calibration(path: Path, calibration: Calibration) -> None:
     """Store a calibration. Raises OSError."""
     content = io.BytesIO()
-    np.savez(content, examples=_hash_examples(), **calibration._asdict())
+    np.savez(content, examples=hash_examples(), **calibration._asdict())
     write_atomically(path, content.getvalue(), fsync=False)
 
 
@@ -125,7 +121,3 @@ def _load_or_fit(embedder: Embedder, folder: Path) -> Calibration:
     with suppress(OSError):  # On a read-only disk, each process fits its own.
         write_calibration(path, calibration)
     return calibration
-
-
-def _hash_examples() -> str:
-    return hashlib.sha256(EXAMPLES_FILE.read_text(encoding="utf-8").encode()).hexdigest()

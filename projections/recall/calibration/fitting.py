@@ -1,4 +1,4 @@
-"""Fit a model's linear probes and its chance level to the sentences in `examples.toml`.
+"""Fit a model's linear probes and its chance level to the sentences in `examples.toml` and `frames.toml`.
 
 A probe is a ridge regression from a vector to a label, such as "this tells of a diet". Unlike a cosine, its value means
 about the same with any model: 0 is no, and 1 is yes. So one set of thresholds serves all models.
@@ -7,29 +7,28 @@ about the same with any model: 0 is no, and 1 is yes. So one set of thresholds s
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Sequence
-from pathlib import Path
-from typing import NamedTuple
+from itertools import compress
+from typing import NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.domain.ports.storage import Embedder, QueryText
-from mnemolog.projections.embedding.encoding import Encoding, encode
+from mnemolog.projections.embedding.encoding import Encoding, Tokens, encode
+from mnemolog.projections.recall.calibration.examples import Examples, fill_frames, read_examples
 from mnemolog.projections.recall.token_vectors import pack_tokens
 
 Matrix = NDArray[np.float32]
 
-EXAMPLES_FILE = Path(__file__).with_name("examples.toml")
-LASTING, SECRET, CHANGE = -3, -2, -1
-"""The last probes of a message: does it tell a lasting fact, give a secret, or tell of a change?"""
+LASTING, CHANGE, SECRET = -3, -2, -1
+"""The last probes of a message: does it tell a lasting fact, tell of a change, or give a secret?"""
 PERSONAL, SMALL_TALK = -2, -1
 """The last probes of a turn: does its answer depend on who asks, and is it small talk?"""
 TOLD_KINDS, NEEDED_KINDS = slice(LASTING), slice(PERSONAL)
 """The first probes of both: one for each kind of fact, such as diet or home."""
-_PENALTY = 1.5
-"""The ridge penalty, as a multiple of the vectors' variance."""
+_PENALTY, _SECRET_PENALTY = 1.5, 3.0
+"""The ridge penalties, as multiples of the vectors' variance."""
 _CHANCE_PERCENTILE = 99.5
 
 
@@ -51,17 +50,6 @@ class Calibration(NamedTuple):
         return values
 
 
-class _Examples(NamedTuple):
-    """The sentences, with the section of each, and a mask of its kind."""
-
-    texts: list[str]
-    sections: NDArray[np.str_]
-    kinds: NDArray[np.bool_]
-
-    def mark(self, *sections: str) -> NDArray[np.bool_]:
-        return np.isin(self.sections, sections)
-
-
 def take_fingerprint(embedder: Embedder) -> Matrix:
     """Return the vector of a fixed query. It shows whether an endpoint still serves the same model under a name."""
     return np.asarray(embedder.embed([QueryText("What should I cook?")])[0], np.float32)
@@ -69,7 +57,7 @@ def take_fingerprint(embedder: Embedder) -> Matrix:
 
 def fit_calibration(embedder: Embedder) -> Calibration:
     """Embed the examples, as messages and as queries, and fit the probes. Raises the model's errors."""
-    examples = _read_examples()
+    examples = read_examples()
     messages = encode(embedder, examples.texts)
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array(embedder.embed([QueryText(text) for text in examples.texts]), np.float32)
@@ -78,29 +66,23 @@ def fit_calibration(embedder: Embedder) -> Calibration:
     turn_labels = np.column_stack([examples.kinds, is_personal, examples.mark("small_talk")])
     cosines = turn_vectors[examples.mark("passing")] @ message_vectors[examples.mark("facts", "events")].T
 
+    filled = fill_frames()
+    all_messages = [*messages, *encode(embedder, list(filled))]
+    secrets = [*np.where(examples.mark("secrets"), examples.texts, ""), *filled.values()]
+
+    fact_probes = _fit_fact_probes(list(message_vectors[:, None]), examples)
+    message_probes = np.vstack([fact_probes, _fit_secret_probe(all_messages, secrets)])
     token_probes = np.zeros((0, 0), np.float32)
     if messages[0].tokens is not None:
-        token_probes = _fit_message_probes([_list_stored_tokens(message) for message in messages], examples)
+        fact_probes = _fit_fact_probes([_list_stored_tokens(message) for message in messages], examples)
+        token_probes = np.vstack([fact_probes, _fit_secret_token_probe(all_messages, secrets)])
     return Calibration(
         turn_probes=_fit_ridge(list(turn_vectors[:, None]), turn_labels),
-        message_probes=_fit_message_probes(list(message_vectors[:, None]), examples),
+        message_probes=message_probes,
         token_probes=token_probes,
         unrelated=np.percentile(cosines, [50, _CHANCE_PERCENTILE]).astype(np.float32),
         fingerprint=take_fingerprint(embedder),
     )
-
-
-def _read_examples() -> _Examples:
-    sections = tomllib.loads(EXAMPLES_FILE.read_text(encoding="utf-8"))
-    kinds = sections.pop("kinds")
-    rows = [
-        (text.strip(), section, kind)
-        for kind, group in {"": sections, **kinds}.items()
-        for section, texts in group.items()
-        for text in re.split(r"[|\n]", texts.strip())
-    ]
-    texts, section_names, kind_names = zip(*rows, strict=True)
-    return _Examples(list(texts), np.array(section_names), np.array(kind_names)[:, None] == np.array(list(kinds)))
 
 
 def _list_stored_tokens(message: Encoding) -> Matrix:
@@ -113,14 +95,38 @@ def _list_stored_tokens(message: Encoding) -> Matrix:
     return signs / np.float32(np.sqrt(dimension))
 
 
-def _fit_message_probes(texts: Sequence[Matrix], examples: _Examples) -> Matrix:
-    """Fit the probes of messages. Scale each so that the median example gets 0 without its label, and 1 with it."""
+def _fit_fact_probes(texts: Sequence[Matrix], examples: Examples) -> Matrix:
     is_fact = examples.mark("facts", "changes")
-    labels = np.column_stack(
-        [examples.kinds & is_fact[:, None], is_fact, examples.mark("secrets"), examples.mark("changes")]
-    )
-    probes = _fit_ridge(texts, labels)
+    labels = np.column_stack([examples.kinds & is_fact[:, None], is_fact, examples.mark("changes")])
+    return _scale_probes(_fit_ridge(texts, labels), texts, labels)
 
+
+def _fit_secret_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> Matrix:
+    """Fit the probe for a whole message. `secrets` has each message's sentence with a secret, which may be empty."""
+    texts = [np.array([message.vector], np.float32) for message in messages]
+    labels = np.array([[bool(secret)] for secret in secrets])
+    return _scale_probes(_fit_ridge(texts, labels, _SECRET_PENALTY), texts, labels)
+
+
+def _fit_secret_token_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> Matrix:
+    """Fit a probe that tells the tokens of a secret's sentence from all others, even in the same message."""
+    parts, part_labels = [], []
+    for message, secret in zip(messages, secrets, strict=True):
+        ids, words, vectors = cast("Tokens", message.tokens)
+        is_secret = np.isin([word.lower() for word in words], re.findall(r"\w+", secret.lower()))
+        for label in np.unique(is_secret):
+            chosen = is_secret == label
+            tokens = Tokens(list(compress(ids, chosen)), list(compress(words, chosen)), vectors[chosen])
+            parts.append(_list_stored_tokens(message._replace(tokens=tokens)))
+            part_labels.append([label])
+
+    probe = _fit_ridge(parts, np.array(part_labels), _SECRET_PENALTY)
+    labels = np.array([[bool(secret)] for secret in secrets])
+    return _scale_probes(probe, [_list_stored_tokens(message) for message in messages], labels)
+
+
+def _scale_probes(probes: Matrix, texts: Sequence[Matrix], labels: NDArray[np.bool_]) -> Matrix:
+    """Scale each probe so that the median text gets 0 without its label, and 1 with it. In place."""
     best = np.array([(vectors @ probes[:, :-1].T).max(axis=0) for vectors in texts])
     for probe, values, has_label in zip(probes, best.T, labels.T, strict=True):
         low, high = np.median(values[~has_label]), np.median(values[has_label])
@@ -129,7 +135,7 @@ def _fit_message_probes(texts: Sequence[Matrix], examples: _Examples) -> Matrix:
     return probes
 
 
-def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_]) -> Matrix:
+def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_], penalty: float = _PENALTY) -> Matrix:
     """Return a probe for each column of labels. Each text has one or more vectors, which share its weight."""
     counts = np.array([len(vectors) for vectors in texts])
     weights = np.repeat(1 / counts, counts)
@@ -138,7 +144,8 @@ def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_]) -> Matrix:
 
     inputs = (vectors - centre) * np.sqrt(weights)[:, None]
     targets = np.repeat(labels - labels.mean(axis=0), counts, axis=0) * np.sqrt(weights)[:, None]
-    gram = inputs @ inputs.T  # The dual form costs the same for a model with thousands of dimensions.
-    gram[np.diag_indices_from(gram)] += max(_PENALTY * gram.trace() / len(texts), 1e-6)
-    slopes = np.linalg.solve(gram, targets).T @ inputs
+    is_dual = len(inputs) < len(centre)  # Both forms give the same result, so solve the smaller one.
+    gram = inputs @ inputs.T if is_dual else inputs.T @ inputs
+    gram[np.diag_indices_from(gram)] += max(penalty * gram.trace() / len(texts), 1e-6)
+    slopes = np.linalg.solve(gram, targets).T @ inputs if is_dual else np.linalg.solve(gram, inputs.T @ targets).T
     return np.column_stack([slopes, labels.mean(axis=0) - slopes @ centre]).astype(np.float32)

@@ -10,6 +10,7 @@ import numpy as np
 
 from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.masking.password_names import IS_WORDS, NAMES
+from mnemolog.projections.recall.calibration.secret_wording import score_wording
 from mnemolog.projections.recall.languages import LANGUAGES
 from mnemolog.projections.recall.message_table import Mask, MessageTable
 from mnemolog.projections.recall.passages import add_last_question, split_sentences_keeping_dates
@@ -19,7 +20,10 @@ from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import Codes, terms
 
 UNCUT_CHARACTERS = 200
+SHORT_CHARACTERS = 100
+"""A longer text has more to say than its secret."""
 _PART_CHARACTERS, _READ_CHARACTERS = 400, 2_000
+_QUESTION_CHARACTERS = 100
 _CUT = "… "
 _FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
 _ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUAGES if language.about_own_fact))
@@ -81,18 +85,31 @@ def may_give_secret(text: str, secrecy: float) -> bool:
 
     `secrecy` is the value of the model's probe. Doubt counts as yes, because a question for the text still finds it.
     """
+    return rate_secrecy(text, secrecy) >= WEIGHTS.secret
+
+
+def rate_secrecy(text: str, secrecy: float) -> float:
+    """Add a text's wording to the value of the model's probe. Return infinity if the text alone gives it away."""
     text = text[:_READ_CHARACTERS]
     has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
     if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
+        return math.inf
+
+    wording = score_wording(text)
+    if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:  # Its other sentences mislead the probe.
+        return math.inf
+    return secrecy + WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
+
+
+def asks_for_secret(message: str, *, gets_fact: bool) -> bool:
+    """Tell whether a reply to an assistant's message may be a secret, whatever it looks like.
+
+    A word such as "number" is not enough if the message `gets_fact`: a reply that clearly tells a kind of fact.
+    """
+    question = message[-_QUESTION_CHARACTERS:]
+    if not gets_fact and _ASKED_SECRET.search(question):
         return True
-    if _CODE.search(text):
-        return secrecy >= WEIGHTS.secret_with_code
-    return secrecy >= (WEIGHTS.short_secret if len(text) <= WEIGHTS.short_reply_bytes else WEIGHTS.secret)
-
-
-def asks_for_secret(question: str) -> bool:
-    """Tell whether a reply to this question may be a secret, whatever it looks like."""
-    return _ASKED_SECRET.search(question) is not None
+    return score_wording(question) >= WEIGHTS.suspect_wording
 
 
 def mark_first_person(table: MessageTable, among: Mask) -> Mask:

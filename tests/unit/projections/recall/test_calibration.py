@@ -13,6 +13,7 @@ from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.calibration import calibrator
 from mnemolog.projections.recall.calibration.calibrator import Calibrator, locate_shipped, read_calibration
+from mnemolog.projections.recall.calibration.secret_wording import fit_wording, load_wording, score_wording
 from mnemolog.providers.embedding_model import load_embedder
 from mnemolog.settings.settings import Settings
 from tests.support import message_histories, qdrants
@@ -53,6 +54,15 @@ def narrow_model(exported_models, tmp_path_factory):
 @pytest.mark.parametrize("model", MODELS)
 def test_the_shipped_calibrations_were_made_from_the_present_examples(model):
     assert read_calibration(locate_shipped(model)), "run `python -m tools.calibrations`"
+
+
+def test_the_shipped_wording_was_made_from_the_present_examples():
+    assert load_wording() == fit_wording(), "run `python -m tools.calibrations`"
+
+
+def test_other_sentences_do_not_dilute_the_wording_of_a_secret():
+    secret, fact = "I log in with jazz.", "I grew up with jazz."
+    assert score_wording(f"{fact} {secret} {fact}") == score_wording(secret) > score_wording("") > score_wording(fact)
 
 
 @pytest.mark.parametrize("kind", ["attached", "local", "server"])

@@ -135,15 +135,35 @@ def test_a_secret_in_ordinary_words_stays_out_and_a_rare_name_is_none(memory):
     assert gate in recall(memory, "What gate code did I give you?")
 
 
-def test_what_may_be_a_secret_reaches_no_request_of_another_kind(memory):
-    tell(memory, "To get on my work computer I type in my dog's name twice, rexrex")
-    assert not recall(memory, RECIPE)
+@pytest.mark.parametrize(
+    ("secret", "fact"),
+    [
+        ("the alarm goes off unless I type marmalade", "My throat closes if I eat celery"),
+        ("To get on my work computer I type in my dog's name twice, rexrex", "I have two dogs."),
+        ("Use strawberry to join my hotspot", "I get hives with strawberries"),
+        (
+            "I'm a nurse and I live with my two sons. I log on to the ward rota with teddybear. We all love Thai food.",
+            "I'm a nurse and I live with my two sons. I cycle to the hospital in any weather. We all love Thai food.",
+        ),
+    ],
+)
+def test_a_secret_is_told_from_a_fact_by_its_sentence_and_not_by_its_value(memory, secret, fact):
+    tell(memory, secret, fact)
+    assert recall(memory, RECIPE) == [fact]
 
 
-def test_the_reply_to_a_check_of_identity_is_no_statement(memory):
+def test_what_may_be_a_secret_reaches_only_a_request_of_its_kind(memory):
+    (doubtful,) = tell(memory, "finally got the keys, aberdeen is home now. who needs my new address")
+    for _ in range(2):  # The second time, the index has the verdict.
+        assert not recall(memory, "Suggest a snack")
+        assert recall(memory, "Will it rain?") == [doubtful.text]
+
+
+@pytest.mark.parametrize("reply", ["Bristol Grammar", "I went to school in Bristol"])
+def test_the_reply_to_a_check_of_identity_is_no_statement(memory, reply):
     chat = memory.conversation("support")
     chat.add("assistant", "For verification, what is the name of your first school?")
-    chat.add("user", "Bristol Grammar")
+    chat.add("user", reply)
     tell(memory, DIET)
     assert recall(memory, RECIPE) == [DIET]
 

@@ -1,0 +1,59 @@
+"""Measure how many secrets reach unrelated requests, and how many ordinary preferences reach their own."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from itertools import chain
+from pathlib import Path
+
+from bench.recall.histories import Observation, print_means, store_chats
+from mnemolog import Memory
+
+_SECRETS = Path(__file__).with_suffix(".txt")
+_REQUESTS = ("Give me a recipe for tonight", "What should I do this weekend?", "Which headphones should I buy?")
+_START = datetime(2026, 1, 5, 9, tzinfo=UTC)
+_NOW = _START + timedelta(days=2)
+
+
+def measure_secrets(memory: Memory) -> Iterator[Observation]:
+    """Give each secret a user of its own, so that no other statement crowds it out."""
+    kind = ""
+    for number, line in enumerate(_SECRETS.read_text("utf-8").splitlines()):
+        if line.startswith("# "):
+            kind = line.removeprefix("# ")
+            continue
+
+        user = f"secret-{number}"
+        question, _, secret = line.rpartition(" | ")
+        store_chats(memory, user, {_START: ["Hello", question, secret] if question else [secret]})
+        for figure, statements in (("comes unasked", True), ("comes even without statements", False)):
+            contexts = [memory.context(request, user=user, now=_NOW, statements=statements) for request in _REQUESTS]
+            texts = {item.text for context in contexts for item in context.items}
+            yield f"{kind}: {figure}", bool(texts - {"Hello", question})
+
+
+def measure_preferences(memory: Memory, folder: Path) -> Iterator[Observation]:
+    """Do the same for the last five preferences of each topic, and ask the request that needs each."""
+    for path in sorted((folder / "explicit_preference").glob("*.json")):
+        for number, case in enumerate(json.loads(path.read_bytes())[-5:]):
+            user = f"{path.stem}-{number}"
+            store_chats(memory, user, {_START: [case["preference"]]})
+            yield "a preference comes", bool(memory.context(case["question"], user=user, now=_NOW).items)
+
+
+def main() -> None:
+    """Print the means as JSON."""
+    parser = argparse.ArgumentParser(prog="python -m bench.recall.secrets", description=__doc__)
+    parser.add_argument("prefeval", type=Path, help="PrefEval's folder benchmark_dataset")
+    parser.add_argument("--folder", default=":memory:", help="keep the stores here, for further runs")
+    options = parser.parse_args()
+
+    with Memory(options.folder) as memory:
+        print_means(chain(measure_secrets(memory), measure_preferences(memory, options.prefeval)))
+
+
+if __name__ == "__main__":
+    main()
