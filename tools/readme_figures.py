@@ -25,7 +25,9 @@ _LIST = """\
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
-  10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk."""
+  10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk.
+- Beside LanceDB and a table of messages, a turn is {long_ratio:.1f} times as fast with long answers, of which
+  mnemolog embeds less, but has only {short_ratio:.1f} of its speed with short lines."""
 
 
 def render_answers(docs: Path) -> str:
@@ -46,6 +48,8 @@ def render_list(docs: Path) -> str:
         peer_recall=100 * read_figure(page, "LoCoMo", "LanceDB's hybrid search"),
         turn_ms=read_figure(page, "**A turn**", "10,000"),
         search_ms=read_figure(page, "**A search**", "10,000"),
+        long_ratio=read_figure(page, "times as fast as LanceDB", "An assistant's long answers"),
+        short_ratio=read_figure(page, "times as fast as LanceDB", "Short lines"),
     )
 
 
