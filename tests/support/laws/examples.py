@@ -17,6 +17,7 @@ EXAMPLES = {
     "a retired fact stays outdated": "a=learned; b=retire@a; c=month passes",
     "an echo is forgotten with its fact": "a=learned at length; b=ask about@a; c=ask to forget@a",
     "an ended wish hides no turn": "a=wished; b=end wish@a",
+    "metadata shields from a correction": "a=learned; b=tag@a; c=correct@a",
     "metadata is no shield from an undo": "a=wished; b=tag@a; c=undo chat@a",
     "metadata is no shield from a request": "a=learned; b=tag@a; c=ask to forget@a",
     "a restored memory is still its chat's": "a=learned; b=retire and restore@a; c=undo chat@a",

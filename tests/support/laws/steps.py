@@ -42,6 +42,9 @@ class Breach(NamedTuple):
         """Tell whether one of these rows has made the word's thing, or was aimed at it."""
         return any(step.row in rows and self.word.label in {step.label, step.target} for step in self.steps)
 
+    def was_made_by(self, *rows: str) -> bool:
+        return any(step.row in rows and step.label == self.word.label for step in self.steps)
+
     def ends_with(self, *rows: str) -> bool:
         return self.steps[-1].row in rows
 

@@ -8,11 +8,14 @@ from tests.support.laws.words import find_words
 
 
 def correct(story, thing):
-    need("tag" not in _need_learned(story, thing).metadata)  # Learning replaces no memory that a program has tagged.
+    is_tagged = "tag" in _need_learned(story, thing).metadata
     correction = _follow_up(story, thing, "correction")
     _teach(story, correction, correction.text)
 
-    story.expect.gone(thing.fact, View.CURRENT)
+    if is_tagged:  # Learning replaces no memory that a program has tagged.
+        story.expect.has(thing.fact, View.LIST)
+    else:
+        story.expect.gone(thing.fact, View.CURRENT)
     story.expect.has(correction.fact, View.CONTEXT | View.LIST)
 
 

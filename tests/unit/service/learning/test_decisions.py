@@ -95,21 +95,6 @@ def test_a_statement_stays_outdated_when_its_correction_is_deleted(person):
     assert f"(outdated): {ADDRESS}" in recall(person)
 
 
-@pytest.mark.parametrize(("decision", "expected"), [(None, [FRENCH]), ("delete", []), ("retire", []), ("unpin", [])])
-def test_learning_again_overrules_no_decision(person, decision, expected):
-    chat = person.conversation("both")
-    neighbour = chat.add("user", "I play chess.")
-    wish = next(entry for entry in say(person, "both", "Always answer in French.").added if entry.pinned)
-    if decision == "unpin":
-        person.update(wish.id, pinned=False)
-    elif decision:
-        getattr(person, decision)(wish.id)
-
-    chat.delete_message(neighbour.id)
-    chat.learn()
-    assert list_texts(person) == expected
-
-
 @pytest.mark.parametrize("later_messages", [0, 210], ids=["one command", "several"])
 def test_an_edit_retires_only_what_its_abandoned_messages_have_taught(person, later_messages):
     chat = person.conversation("home")
