@@ -36,7 +36,7 @@ class ServerStore(Store):
     def __init__(self, server) -> None:
         super().__init__()
         self.memory = self.enter_context(Memory(server.url))
-        self.operate = server.operate
+        self.operate = server.run_command
 
 
 class FolderStore(Store):

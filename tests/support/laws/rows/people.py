@@ -6,13 +6,13 @@ from tests.support.laws.story import need
 
 def hold(story):
     need(not story.expect.is_held and story.export_records())
-    story.store.operate("people", "hold", story.user, "--reason", "a case")
+    story.store.operate("people", "hold", story.user, "--tenant", "local", "--reason", "a case")
     story.expect.is_held = True
 
 
 def release(story):
     need(story.expect.is_held)
-    story.store.operate("people", "release", story.user)
+    story.store.operate("people", "release", story.user, "--tenant", "local")
     story.expect.is_held = False
 
 
