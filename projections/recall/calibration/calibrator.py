@@ -41,6 +41,7 @@ class Calibrator:
         self._calibration: Calibration | None = None
         self._fitting: asyncio.Task[None] | None = None
         self._deadline = self._retry_at = 0.0
+        self._texts_left = 1
 
     @property
     def model(self) -> str:
@@ -67,15 +68,20 @@ class Calibrator:
             self._deadline = self._deadline or time.monotonic() + self._wait
             self._fitting = asyncio.create_task(self._fit(self._locate_cache))
 
-    async def wait(self, seconds: float) -> bool:
-        """Wait for the fitting, if one is running. Return False if it still is."""
+    async def wait(self, seconds: float) -> int:
+        """Wait for the fitting, if one is running. Return how many texts it has left; 0 once it has ended."""
         if self._fitting and seconds > 0:
             await asyncio.wait([self._fitting], timeout=seconds)
-        return self._fitting is None
+        return self._texts_left if self._fitting else 0
+
+    def _note_progress(self, texts_left: int) -> None:
+        self._texts_left = texts_left
 
     async def _fit(self, locate_cache: Callable[[], Path]) -> None:
         try:
-            self._calibration = await asyncio.to_thread(lambda: _load_or_fit(self._embedder, locate_cache()))
+            self._calibration = await asyncio.to_thread(
+                lambda: _load_or_fit(self._embedder, locate_cache(), self._note_progress)
+            )
         except Exception as error:  # noqa: BLE001 -- no error of a model may fail a search
             self._retry_at = time.monotonic() + _RETRY_SECONDS
             _log.warning(
@@ -110,14 +116,14 @@ def write_calibration(path: Path, calibration: Calibration) -> None:
     write_atomically(path, content.getvalue(), fsync=False)
 
 
-def _load_or_fit(embedder: Embedder, folder: Path) -> Calibration:
+def _load_or_fit(embedder: Embedder, folder: Path, on_progress: Callable[[int], None]) -> Calibration:
     key = hashlib.sha256(f"{embedder.model} {embedder.dimension}".encode()).hexdigest()[:16]
     path = folder / f"calibration-{key}.npz"
     cached = read_calibration(path)
     if cached and cached.fingerprint @ take_fingerprint(embedder) >= _SAME_MODEL_COSINE:
         return cached
 
-    calibration = fit_calibration(embedder)
+    calibration = fit_calibration(embedder, on_progress)
     with suppress(OSError):  # On a read-only disk, each process fits its own.
         write_calibration(path, calibration)
     return calibration

@@ -7,7 +7,7 @@ about the same with any model: 0 is no, and 1 is yes. So one set of thresholds s
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import compress
 from typing import NamedTuple, cast
 
@@ -30,6 +30,7 @@ TOLD_KINDS, NEEDED_KINDS = slice(LASTING), slice(PERSONAL)
 _PENALTY, _SECRET_PENALTY = 1.5, 3.0
 """The ridge penalties, as multiples of the vectors' variance."""
 _CHANCE_PERCENTILE = 99.5
+_BATCH_TEXTS = 64
 
 
 class Calibration(NamedTuple):
@@ -55,21 +56,26 @@ def take_fingerprint(embedder: Embedder) -> Matrix:
     return np.asarray(embedder.embed([QueryText("What should I cook?")])[0], np.float32)
 
 
-def fit_calibration(embedder: Embedder) -> Calibration:
-    """Embed the examples, as messages and as queries, and fit the probes. Raises the model's errors."""
-    examples = read_examples()
-    messages = encode(embedder, examples.texts)
+def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lambda _: None) -> Calibration:
+    """Embed the examples, as messages and as queries, and fit the probes. Raises the model's errors.
+
+    `on_progress` is called with the number of texts that are left.
+    """
+    examples, filled = read_examples(), fill_frames()
+    texts = [*examples.texts, *filled]
+    queries = [QueryText(text) for text in examples.texts]
+    all_messages = _encode_in_batches(embedder, texts, lambda left: on_progress(left + len(queries)))
+    turns = _encode_in_batches(embedder, queries, on_progress)
+
+    messages = all_messages[: len(examples.texts)]
     message_vectors = np.array([message.vector for message in messages], np.float32)
-    turn_vectors = np.array(embedder.embed([QueryText(text) for text in examples.texts]), np.float32)
+    turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
     is_personal = examples.mark("facts", "changes", "requests", "events")
     turn_labels = np.column_stack([examples.kinds, is_personal, examples.mark("small_talk")])
     cosines = turn_vectors[examples.mark("passing")] @ message_vectors[examples.mark("facts", "events")].T
 
-    filled = fill_frames()
-    all_messages = [*messages, *encode(embedder, list(filled))]
     secrets = [*np.where(examples.mark("secrets"), examples.texts, ""), *filled.values()]
-
     fact_probes = _fit_fact_probes(list(message_vectors[:, None]), examples)
     message_probes = np.vstack([fact_probes, _fit_secret_probe(all_messages, secrets)])
     token_probes = np.zeros((0, 0), np.float32)
@@ -83,6 +89,14 @@ def fit_calibration(embedder: Embedder) -> Calibration:
         unrelated=np.percentile(cosines, [50, _CHANCE_PERCENTILE]).astype(np.float32),
         fingerprint=take_fingerprint(embedder),
     )
+
+
+def _encode_in_batches(embedder: Embedder, texts: Sequence[str], on_progress: Callable[[int], None]) -> list[Encoding]:
+    encodings: list[Encoding] = []
+    for start in range(0, len(texts), _BATCH_TEXTS):
+        on_progress(len(texts) - start)
+        encodings += encode(embedder, texts[start : start + _BATCH_TEXTS])
+    return encodings
 
 
 def _list_stored_tokens(message: Encoding) -> Matrix:

@@ -100,6 +100,21 @@ def test_a_calibration_is_cached_until_its_file_is_damaged_or_its_model_replaced
     assert [is_fitted(), is_fitted()] == [True, False]
 
 
+def test_a_calibration_reports_its_progress_so_that_waiting_does_not_time_out(tmp_path):
+    reports = []
+
+    class Watched(Endpoint):
+        def embed(self, texts):
+            reports.append(asyncio.run(source.wait(0)))
+            return super().embed(texts)
+
+    source = Calibrator(Watched(), lambda: tmp_path, wait=60)
+    assert asyncio.run(source.get())
+    assert reports == sorted(reports, reverse=True)
+    assert len(set(reports)) > 20
+    assert min(reports) > asyncio.run(source.wait(0)) == 0
+
+
 def test_a_failed_calibration_is_logged_and_retried(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(calibrator, "_RETRY_SECONDS", 0)
     model = Endpoint()
