@@ -89,15 +89,15 @@ def may_give_secret(text: str, secrecy: float) -> bool:
 
 
 def rate_secrecy(text: str, secrecy: float) -> float:
-    """Add a text's wording to the value of the model's probe. Return infinity if the text alone gives it away."""
+    """Add a text's wording to the value of the model's probe. Return infinity if a name or a form gives it away."""
     text = text[:_READ_CHARACTERS]
     has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
     if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
         return math.inf
 
     wording = score_wording(text)
-    if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:  # Its other sentences mislead the probe.
-        return math.inf
+    if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:
+        secrecy += WEIGHTS.buried_secret
     return secrecy + WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
 
 
