@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -85,7 +86,7 @@ def test_a_lost_store_is_reported_at_once_but_starts_a_rebalance_only_if_it_last
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
     assignment = Assignment(Cluster("nowhere:1", 1), "memory.facts", "projector", None)
-    outages = [*range(10, 15), *range(30, 100)]
+    outages = [*range(2, 7), *range(30, 100)]
     rebalances, reported_at = [], []
 
     async def probe():
@@ -106,3 +107,33 @@ def test_a_lost_store_is_reported_at_once_but_starts_a_rebalance_only_if_it_last
 
     assert reported_at == outages
     assert rebalances == [(43, False, True), (113, True, False)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_store_that_fails_probes_by_chance_counts_as_lost_until_it_is_steady(monkeypatch, seed):
+    """So all workers of an overloaded server report the same, whenever they are asked, and nothing moves."""
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
+    assignment = Assignment(Cluster("nowhere:1", 1), "memory.facts", "vectors", None)
+    chance = random.Random(seed)
+    rebalances, reported_at = [], set()
+
+    async def probe():
+        if assignment._report(Share()).unreachable:
+            reported_at.add(clock.now)
+        clock.now += 5
+        if clock.now == 1_000:
+            await assignment.stop()
+        return {0: "no answer"} if clock.now < 900 and chance.random() < 0.5 else {}
+
+    def rejoin():
+        assignment.take_over(Share(), assignment._report(Share()))
+        rebalances.append(assignment.joined)
+
+    assignment._membership.rejoin = rejoin
+    assign(assignment, [])
+    asyncio.run(assignment._watch_store(nullcontext(probe)))
+
+    assert reported_at >= set(range(100, 900, 5))
+    assert rebalances == [False, True]
