@@ -15,6 +15,7 @@ from mnemolog.domain.values.view_ops import Drop, Put
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.server.retention import unpurged
 from tests.support.files import find_files
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import is_empty, until_async
@@ -138,7 +139,7 @@ def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer)
 
 
 def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) -> None:
-    """One within the pause, whoever asks; 0 asks for none, and what waits is told all the same."""
+    """One within the pause, whoever asks; 0 asks for none, and keeps the mark, but raises no alert."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {}), Drop("a"))
@@ -148,6 +149,7 @@ def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) 
         silent = RedisFiles(connect(server.url), lambda: 1, pause=0)
         assert [await files.step() for files in (held.files, another, silent)] == [False, False, False]
         assert await silent.find_oldest_drop() == 1
+        assert [(await unpurged.redis(files)()).amount for files in (another, silent)] == [1, 0]
         await another.close()
         await silent.close()
 

@@ -20,6 +20,7 @@ from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.cluster import erasure_remains
 from mnemolog.cluster.topic_settings import advice, declare_topics
 from mnemolog.domain.values.topics import FACTS, INBOX
+from mnemolog.server.retention.unpurged import REDIS, NotPurged
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.arrivals import was_inbox_used
 from mnemolog.workers.inbox.offsets import has_inbox
@@ -54,6 +55,15 @@ def test_files_that_redis_does_not_let_us_rewrite_are_not_covered_and_not_waited
     assert "the files of Redis" in receipt["not_covered"]
     assert "replicas" in receipt["not_covered"]
     assert not any("redis" in place for place in stack.http.get(f"/audit/erasures/{erasure.id}").json()["places"])
+
+
+def test_files_whose_rewrites_are_turned_off_are_not_covered_and_not_waited_for(stack):
+    settings = Settings(**stack.settings | {"redis_rewrite": 0})
+    footprint = Footprint("local", {0}, set(), 1, 0)
+    *places, files = asyncio.run(erasure_remains.find_remains(settings, footprint, 0, [NotPurged(REDIS, 1, 0)]))
+
+    assert "MNEMOLOG_REDIS_REWRITE=0" in files.description
+    assert REDIS not in str(places)
 
 
 def test_guarantee_7_an_erasure_stays_open_while_a_used_inbox_cannot_be_seen(stack):
