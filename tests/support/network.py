@@ -17,6 +17,8 @@ class NetworkPath:
         self.port = self._listener.getsockname()[1]
         scheme = {"kafka": "", "unix": "redis://"}.get(self._server.scheme, f"{self._server.scheme}://")
         self.url = f"{scheme}127.0.0.1:{self.port}"
+        self.node_paths = {}
+        """For a Redis Cluster, the path to each node by its port. Redirections then name these paths."""
 
         self._whole = threading.Event()
         self._whole.set()
@@ -55,7 +57,7 @@ class NetworkPath:
             self._sockets.update([near, far])
 
             dead = threading.Event()
-            answers = self._read_kafka_answers(far) if server.scheme == "kafka" else _read_chunks(far)
+            answers = self._read_kafka_answers(far) if server.scheme == "kafka" else self._read_answers(far)
             answering = threading.Thread(target=self._copy, args=[answers, near, dead], daemon=True)
             answering.start()
             self._copy(_read_chunks(near), far, dead)
@@ -78,6 +80,13 @@ class NetworkPath:
         if not dead.is_set():
             with suppress(OSError):
                 sink.shutdown(socket.SHUT_WR)
+
+    def _read_answers(self, server):
+        for chunk in _read_chunks(server):
+            answer = chunk
+            for port, path in self.node_paths.items():
+                answer = answer.replace(b" 127.0.0.1:%d\r\n" % port, b" 127.0.0.1:%d\r\n" % path.port)
+            yield answer
 
     def _read_kafka_answers(self, broker):
         """Yield the answers with this path's port in the broker's address, or clients would connect directly."""

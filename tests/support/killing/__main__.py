@@ -13,6 +13,7 @@ import shutil
 import sys
 import tempfile
 import time
+import traceback
 from contextlib import closing, nullcontext
 from pathlib import Path
 
@@ -28,6 +29,8 @@ from tests.support.killing.qdrant_nodes import QdrantCluster
 from tests.support.redis_servers import KvrocksServer, RedisServer
 
 _ROLES = ("router", "sequencer", "projector")
+_CUTS_PER_LOG = 10
+"""Each verdict reads the whole log, so a longer one would cost more than a new deployment."""
 
 
 def main() -> int:
@@ -59,26 +62,38 @@ def _matrix(
     wrong = 0
     if isinstance(qdrant, qdrants.QdrantFront):
         _say(f"qdrant-client's local mode stands in for Qdrant: {qdrants.BINARY} names no program to start")
-    for name in options.only or ACTS:
-        needs_cluster = name == "qdrant_node"
-        if needs_cluster and not os.environ.get(qdrants.BINARY):
-            _say(f"{name} is left out: it needs {qdrants.BINARY}")
-            continue
+    names = list(options.only or ACTS)
+    if "qdrant_node" in names and not os.environ.get(qdrants.BINARY):
+        _say(f"qdrant_node is left out: it needs {qdrants.BINARY}")
+        names.remove("qdrant_node")
 
-        runs = list(range(1, options.runs + 1))
-        for together in [[run] for run in runs] if name in NEEDS_NEW_LOG else [runs]:
-            place = folder / f"{name}-{together[0]}"
-            place.mkdir()
-            with (
-                closing(QdrantCluster()) if needs_cluster else nullcontext(qdrant) as server,
-                Deployment(kafka, redis, place, _ROLES, server) as deployment,
-            ):
-                is_right = all(_strike_once(deployment, name, run, options) for run in together)
-            if not is_right:
-                wrong += 1
-                _say(f"the processes' logs are in {_keep_logs(place)}")
+    waiting = [(name, run) for name in names for run in range(1, options.runs + 1)]
+    while waiting:
+        name, run = waiting[0]
+        place = Path(tempfile.mkdtemp(prefix=f"{name}-{run}-", dir=folder))
+        with (
+            closing(QdrantCluster()) if name == "qdrant_node" else nullcontext(qdrant) as server,
+            Deployment(kafka, redis, place, _ROLES, server) as deployment,
+        ):
+            for name, run in _choose_runs(waiting):
+                waiting.remove((name, run))
+                if not _strike_once(deployment, name, run, options):
+                    wrong += 1
+                    _say(f"the processes' logs are in {_keep_logs(place)}")
+                    waiting = [later for later in waiting if later[0] != name]
+                    break
     _say("something is wrong" if wrong else "nothing lost, nothing doubled, no gap, views equal to the log")
     return 1 if wrong else 0
+
+
+def _choose_runs(waiting: list[tuple[str, int]]) -> list[tuple[str, int]]:
+    """Return the runs for the next deployment. Different cuts share one, whose start costs as much as a cut."""
+    first = waiting[0][0]
+    if first in NEEDS_NEW_LOG:
+        return waiting[:1]
+    if first in CUTS:
+        return [(name, run) for name, run in waiting if name in CUTS.keys() - NEEDS_NEW_LOG][:_CUTS_PER_LOG]
+    return [(name, run) for name, run in waiting if name == first]
 
 
 def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.Namespace) -> bool:
@@ -91,6 +106,7 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
         )
     except (AssertionError, httpx.HTTPStatusError) as error:
         _say(f"{name} {run}/{options.runs}: WRONG: {error}")
+        traceback.print_tb(error.__traceback__)
         return False
     _say(
         f"{name} {run}/{options.runs}: all moves again after {still:.1f} s, {rate:.0f} commands/s,"

@@ -182,8 +182,11 @@ class Deployment:
         """Stop everything."""
         for gateway in self.gateways:
             gateway.stop()
-        for node in self.nodes + [other for other in self._others if other.runs]:
-            node.stop()
+        running = [node for node in self.nodes + self._others if node.runs]
+        for node in running:
+            node.terminate()
+        for node in running:
+            node.wait()
         for path in self._paths.values():
             path.close()
 

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from redis.crc import key_slot
 
+from mnemolog import Memory
 from mnemolog.cluster.clients import redis_files, store
 from mnemolog.cluster.store_probes import open_redis_probe
 from mnemolog.domain.ports.storage import Checkpoint
@@ -13,8 +14,10 @@ from mnemolog.domain.values.view_ops import Drop, Put
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.hosting.balancing import SHARED
 from tests.support.files import find_files
+from tests.support.network import NetworkPath
 from tests.support.redis_servers import SLOTS, run_nodes
-from tests.support.waiting import is_empty, until_async
+from tests.support.system.stack import Stack
+from tests.support.waiting import is_empty, until, until_async
 
 pytestmark = pytest.mark.system
 PARTITIONS = 16
@@ -79,3 +82,28 @@ def test_a_probe_names_the_partitions_of_a_lost_node_until_it_is_back(cluster):
             await until_async(probe, 0.2, accept=is_empty)
 
     asyncio.run(story())
+
+
+@pytest.mark.timeout(600)
+def test_a_projector_that_loses_any_one_node_hands_over_and_gets_its_share_back(kafka, tmp_path):
+    def count_shares():
+        shares = [worker.read_health().get("projector") for worker in (victim, peer)]
+        return [list(share.values()).count("works") if isinstance(share, dict) else 0 for share in shares]
+
+    with run_nodes() as nodes, Stack(kafka.topics(4), f"redis://127.0.0.1:{min(nodes)}", tmp_path) as stack:
+        paths = {port: NetworkPath(f"redis://127.0.0.1:{port}") for port in nodes}
+        for path in paths.values():
+            path.node_paths = paths
+            stack.callback(path.close)
+        victim = stack.start("worker", "projector", redis=paths[min(nodes)].url)
+        peer, gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth")
+        memory = stack.enter_context(Memory(str(gateway.wait_ready().http.base_url)))
+        until(count_shares, 0.5, accept=[2, 2].__eq__)
+
+        for port, path in paths.items():
+            path.cut()
+            until(count_shares, 0.5, accept=[0, 4].__eq__)
+            for user in map(str, range(12)):
+                assert memory.get(memory.add(f"Lost {port}.", user=user).id).text == f"Lost {port}."
+            path.heal()
+            until(count_shares, 0.5, accept=[2, 2].__eq__)
