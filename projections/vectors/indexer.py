@@ -113,8 +113,13 @@ class Indexer:
         partitions: int = 1,
         indexed: OnIndexed = lambda *_: None,
         select_messages: SelectMessages | None = None,
+        recheck_seconds: float = 0.0,
     ) -> None:
-        """Facts come from `log`, scopes from `store`; `indexed` is called after each batch."""
+        """Facts come from `log`, scopes from `store`; `indexed` is called after each batch.
+
+        `recheck_seconds` is the least time between two reads of the index's checkpoint. It must be 0 unless the index
+        moves its checkpoint conditionally, because writing to an index that was lost would hide the loss.
+        """
         self._log = log
         self._store = store
         self._vectors = vectors
@@ -124,6 +129,8 @@ class Indexer:
         self._budget = room
         self._indexed = indexed
         self._select_messages = select_messages
+        self._recheck_seconds = recheck_seconds
+        self._next_check = 0.0
 
         self.offset = -1
         self.failed = 0
@@ -144,7 +151,10 @@ class Indexer:
 
     async def step(self) -> int:
         """Index the next batch, then look ahead; return the number of records in the batch."""
-        await self._seek_checkpoint()
+        if time.monotonic() >= self._next_check:
+            await self._seek_checkpoint()
+            self._next_check = time.monotonic() + self._recheck_seconds
+
         projected = await self._store.read_checkpoint(self._partition)
         end = projected.offset if projected else 0
         self.behind = max(end - self.offset, 0)
@@ -230,8 +240,7 @@ class Indexer:
     async def _seek_checkpoint(self) -> None:
         """Resume at the index's checkpoint, after discarding an index that does not match the log.
 
-        The checkpoint is read before each batch, because writing to an index that was lost would hide the loss. Raises
-        Unavailable if the views were made from another log.
+        Raises Unavailable if the views were made from another log.
         """
         stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
         if stored == self._stored:

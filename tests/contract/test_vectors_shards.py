@@ -88,14 +88,15 @@ def test_guarantee_7_a_shard_that_is_restored_alone_is_replayed(tell):
 
 
 @pytest.mark.parametrize("shard", range(SHARDS))
-def test_a_batch_under_way_does_not_hide_a_restored_shard(tell, shard):
+def test_the_batches_between_two_checks_do_not_hide_a_restored_shard(tell, shard):
     async def story(site):
         index = open_index(site)
         await index.apply(0, [], [], 5)
         snapshot = await read_points(site)
         await index.apply(0, [], [], 9)
         await restore_shard(site, snapshot, shard)
-        await index.apply(0, [], [], 12)
+        for offset in (9, 12, 15):
+            await index.apply(0, [], [], offset)
         assert await index.checkpoint(0) == 5
 
     tell(story)
