@@ -130,9 +130,9 @@ class Load:
             self._ready.set()
             sending = set[asyncio.Task[str]]()
             numbers = itertools.count()
-            due = time.monotonic()
+            due, per_tick = time.monotonic(), max(1, int(self._rate * _TICK))
             while not self._stopping.is_set():
-                for _ in range(max(1, int(self._rate * _TICK))):
+                for _ in range(per_tick):
                     number = next(numbers)
                     user, space, session = sessions[number % len(sessions)]
                     command: Command = (
@@ -143,7 +143,7 @@ class Load:
                     task = asyncio.create_task(self._publish(log, command, str(number)))
                     sending.add(task)
                     task.add_done_callback(sending.discard)
-                due += _TICK
+                due += per_tick / self._rate
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
             await asyncio.gather(*sending)
             await self._until(self._inbox_filled.is_set, "the inbox does not take its records")
