@@ -24,7 +24,7 @@ EXAMPLES = {
     "a repetition keeps the metadata": "a=learned; b=tag@a; c=say again@a",
     "a repetition keeps the copied keys": "a=confided; b=say again@a",
     "a request reaches a message without a memory": "a=learned; b=delete memory@a; c=ask to forget@a; d=move",
-    "an edit of a private question is private": "a=marked; b=edit@a; c=learn",
+    "an edit of a private question is private": "a=confided; b=edit@a; c=learn",
     "what is private stays private": "a=said; b=confided; c=messages expire",
     "a filter sees the sources of a memory": "a=marked",
     # Tools

@@ -152,7 +152,7 @@ def edit(story, thing):
 
     new = story.add_thing(chat=thing.chat)
     story.take_turn(new, new.text, edits=question.id)
-    if story.rows[thing.label] in {"confided", "marked"}:
+    if story.rows[thing.label] == "confided":
         story.expect.never(new.fact, View.PUBLIC)
     _expect_turns_taken(story, abandoned, View.MODELS, with_copies=False)
 

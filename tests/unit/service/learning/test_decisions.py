@@ -227,10 +227,14 @@ def test_no_reader_of_a_model_shows_a_spent_request(memory, person, name):
     assert [("chess" in str(found), "Alder" in str(found)) for found in asyncio.run(read())] == [(True, False)] * 5
 
 
-def test_an_edit_inherits_the_callers_metadata(person):
-    question, _ = take_turn(person, "home", "I lve at 12.", metadata={"private": True, "try": 1}, pending=True)
-    edit, _ = take_turn(person, "home", ADDRESS, edits=question.id, metadata={"try": 2})
-    assert edit.metadata == {"private": True, "try": 2}
+def test_an_edit_copies_only_its_programs_named_keys_also_without_learning(tmp_path):
+    settings = {"learn_metadata": "private, project"}
+    with Memory(tmp_path, model="hashing") as plain, Memory(tmp_path, model="hashing", settings=settings) as copying:
+        for memory, copied in [(plain, {}), (copying, {"private": True})]:
+            person = memory.for_user("ann")
+            question, _ = take_turn(person, "home", "I live.", metadata={"private": True, "project": "a", "trace": 1})
+            edit, _ = take_turn(person, "home", ADDRESS, edits=question.id, metadata={"project": "b"})
+            assert edit.metadata == {"project": "b", **copied}
 
 
 @pytest.mark.parametrize("way", ["delete", "retire"])
