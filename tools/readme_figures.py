@@ -26,8 +26,8 @@ _LIST = """\
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
   10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk.
-- Beside LanceDB and a table of messages, a turn is {long_ratio:.1f} times as fast with long answers, of which
-  mnemolog embeds less, but has only {short_ratio:.1f} of its speed with short lines."""
+- By CPU time, a turn with short lines has {short_ratio:.1f} of the speed of LanceDB with a table of messages; with
+  long answers it is {long_ratio:.1f} times as fast, but only because mnemolog embeds just their beginning."""
 
 
 def render_answers(docs: Path) -> str:
