@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Any
 
+import httpx
 from qdrant_client import AsyncQdrantClient, models
 from qdrant_client.common.client_exceptions import QdrantException
 from qdrant_client.http.exceptions import ResponseHandlingException, UnexpectedResponse
@@ -70,7 +71,21 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
     """Return a client with a timeout of `seconds`. Nothing is sent yet. `options` are passed to httpx."""
     port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
     # The client's own version check prints from a thread; `ensure` checks the version instead.
-    return AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, check_compatibility=False, **options)
+    client = AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, check_compatibility=False, **options)
+    client.http.client.add_middleware(_release_stream)
+    return client
+
+
+async def _release_stream(
+    request: httpx.Request, send: Callable[[httpx.Request], Awaitable[httpx.Response]]
+) -> httpx.Response:
+    """Send a request, and break the reference cycle between httpx's response and its stream.
+
+    The cycle would keep the request, with megabytes of vectors, until one of a server's rare garbage collections.
+    """
+    response = await send(request)
+    response.stream = httpx.ByteStream(response.content)
+    return response
 
 
 @contextmanager
