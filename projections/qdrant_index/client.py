@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Any
 
-import httpx
 from qdrant_client import AsyncQdrantClient, models
 from qdrant_client.common.client_exceptions import QdrantException
 from qdrant_client.http.exceptions import ResponseHandlingException, UnexpectedResponse
@@ -76,15 +75,13 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
     return client
 
 
-async def _release_stream(
-    request: httpx.Request, send: Callable[[httpx.Request], Awaitable[httpx.Response]]
-) -> httpx.Response:
+async def _release_stream(request: Any, send: Callable[[Any], Awaitable[Any]]) -> Any:
     """Send a request, and break the reference cycle between httpx's response and its stream.
 
     The cycle would keep the request, with megabytes of vectors, until one of a server's rare garbage collections.
     """
     response = await send(request)
-    response.stream = httpx.ByteStream(response.content)
+    response.stream = None  # The body is read by now.
     return response
 
 
