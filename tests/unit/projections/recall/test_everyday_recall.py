@@ -72,7 +72,7 @@ def test_a_statement_reaches_a_request_that_does_not_name_it(memory, fact, turn)
 def test_small_talk_searches_and_look_ups_get_no_statement(memory):
     tell(memory, "I live in Porto.")
     assert recall(memory, RECIPE)
-    for turn in ("Thanks!", "I enjoyed our talk", "How have you been lately?"):
+    for turn in ("Thanks!", "I enjoyed our talk", "How have you been lately?", "peace out", "goodbye, ai assistant"):
         assert not recall(memory, turn)
     for options in ({"threshold": 0.9}, {"statements": False}, {"whole": True}, {"include": ["memories"]}):
         assert not recall(memory, RECIPE, **options)
