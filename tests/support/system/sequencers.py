@@ -94,6 +94,7 @@ class Sequencers:
         """Decide everything that is there, or there in some partitions; return the outcomes."""
         outcomes = []
         for partition in partitions or range(len(self.each)):
+            await self.log.bounds(partition)  # Otherwise a read may stop at the end that an earlier fetch reported.
             sequencing = self.each[partition]
             while (transaction := await sequencing.step()) is not None:
                 outcomes += [decode_outcome(record) for record in transaction.outcomes]
