@@ -255,3 +255,19 @@ def test_a_strict_repair_fails_if_anything_is_lost(repair):
 
     assert repair("closed").splitlines()[-1] == "incomplete: the new folder lacks settings.json"
     assert main(["repair", "strict", "--data", "closed", "--strict", "--json"]) == 1
+
+
+def test_a_usage_log_that_is_lost_with_its_index_is_reported(repair):
+    with Memory("closed", settings={"usage": "counts"}) as memory:
+        memory.search("note", user="ann")
+    assert execute("SELECT key FROM usage")
+
+    roots = execute("SELECT rootpage FROM sqlite_master WHERE tbl_name = 'usage'")
+    with Path("closed/mnemolog.db").open("r+b") as file:
+        for (page,) in roots:
+            file.seek((page - 1) * PAGE)
+            file.write(bytes(PAGE))
+
+    report = repair("closed")
+    assert "nothing is lost" not in report
+    assert report.endswith("incomplete: the new folder lacks an unknown number of usage records\n")
