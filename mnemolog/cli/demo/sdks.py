@@ -41,7 +41,7 @@ def _show_datarobot(datarobot: Any, models: Any, tenant: DemoTenant) -> None:
     session = models.Session.create(memory_space_id=space.id, participants=[USER])
 
     event = session.post_event(body={"content": "Where is my order?"}, emitter={"type": "user", "id": USER})
-    print_note(f"DataRobot's stores {event.body['content']!r} as event {event.sequence_id} of a session.")
+    print_note(f"DataRobot's SDK stores {event.body['content']!r} as event {event.sequence_id} of a session.")
 
 
 def _show_sap(sap: Any, tenant: DemoTenant) -> None:
@@ -58,6 +58,7 @@ def _show_sap(sap: Any, tenant: DemoTenant) -> None:
     for text in _MEMORIES:
         client.add_memory(**owner, content=text)
 
+    count = client.count_memories(**owner)
     hits = client.search_memories(**owner, query=_QUERY, threshold=0.3)
     found = repr(hits[0].content) if hits else "nothing"
-    print_note(f"SAP's stores {client.count_memories(**owner)} memories, searches for {_QUERY!r}, and finds {found}.")
+    print_note(f"SAP's SDK stores {count} memories, searches for {_QUERY!r}, and finds {found}.")

@@ -90,8 +90,8 @@ class Story:
             match _publish_home(writer, town, expected=home.memory_version):
                 case Accepted(facts=facts):
                     print_note(f"The {name} writes {town}: accepted as version {facts[0].memory_version}")
-                case Rejected(reason=reason):
-                    print_note(f"The {name} writes {town}: rejected, {reason}")
+                case Rejected(detail=detail):
+                    print_note(f"The {name} writes {town}: rejected, because {detail}")
 
         _wait_for(lambda: any(entry.version > 1 for entry in self._memory.list(user=USER)))
 
@@ -101,20 +101,22 @@ class Story:
         self._memory.conversation("monday", user=USER).add("user", statement)
         print_note(f"On Monday, Ann says {statement!r}")
 
-        context = self._memory.conversation("friday", user=USER).context(question)
+        # As a statement, the line would come for any question.
+        context = self._memory.context(question, user=USER, statements=False)
         print_note(f"On Friday, she asks {question!r} The prompt gets:")
         for item in context.items:
-            print_note(f"- {item.text}")
+            print_note(f"- {item.text}{' (pinned, so every prompt has it)' if item.pinned else ''}")
 
     def show_crash(self, kill_and_restart: Callable[[], None]) -> None:
         """Show that a write survives a kill that follows its acknowledgement at once."""
         self.begin_step("A kill -9 loses nothing")
-        self._memory.add("Ann prefers morning deliveries.", user=USER)
+        written = self._memory.add("Ann prefers morning deliveries.", user=USER)
         before = self._describe_data()
         kill_and_restart()
 
-        print_note(f"Before the kill, just after a write: {before}")
-        print_note(f"After the restart:                   {self._describe_data()}")
+        print_note(f"The kill came right after a second memory was stored: {written.text!r}")
+        print_note(f"Before the kill:   {before}")
+        print_note(f"After the restart: {self._describe_data()}")
 
     def show_past(self, home: Landed) -> None:
         """Show the memory as it was when the answer was given it."""
@@ -130,6 +132,7 @@ class Story:
         print_note(f"She now has {self._describe_data()}.")
 
         if read_log:
+            print_note("An empty record replaces each erased one. These are for the two versions of her address:")
             for key in _wait_for(lambda: _find_tombstones(read_log(), home)):
                 print_note(f"tombstone {key}")
 
