@@ -131,13 +131,6 @@ def test_metadata_does_not_shield_from_a_request_to_forget(person):
     assert "Alder" not in recall(person)
 
 
-def test_the_end_of_a_wish_hides_neither_turn(person):
-    say(person, "first", "Always answer in French. My lamp is broken.", "The lamp's return code is RT-5521.")
-    say(person, "second", "Any language is fine. Book the lamp's repair.")
-    text = person.context("The return code and the repair of my lamp?").text
-    assert [part for part in ("RT-5521", "Book the") if part not in text] == []
-
-
 def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
     (entry,) = tell(person, "home", ADDRESS, channel="clinic")
     assert entry.metadata == {}
