@@ -1,10 +1,12 @@
 """With the real model, a context has what anybody would expect: statements, and the right entries of a log."""
 
 from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 
 from mnemolog import Memory
+from mnemolog.projections.recall.statements import ranking
 from tests.support import models
 from tests.support.careful_model import CarefulModel, say
 
@@ -115,6 +117,17 @@ def test_a_statement_whose_memory_was_removed_comes_only_when_it_is_asked_for():
 
         assert recall(memory, RECIPE) == [DIET]
         assert "I live in Porto." in recall(memory, "Where do I live?")
+
+
+def test_the_copies_of_a_secret_are_checked_once(memory, monkeypatch):
+    secret = "I live in Porto, and my password is plum-kettle-88."
+    for day in range(1, 9):
+        store_chat(memory, f"2026-05-0{day}", [secret])
+    tell(memory, DIET)
+    monkeypatch.setattr(ranking, "rate_secrecy", rate := Mock(wraps=ranking.rate_secrecy))
+
+    assert recall(memory, RECIPE) == [DIET]
+    assert [call.args[0] for call in rate.call_args_list].count(secret) == 1
 
 
 def test_a_secret_comes_only_when_it_is_asked_for(memory):
