@@ -26,7 +26,7 @@ _LIST = """\
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
   10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk.
-- By CPU time, a turn with short lines has {short_ratio:.1f} of the speed of LanceDB with a table of messages; with
+- By CPU time, a turn with short lines has {short_ratio:.2f} of the speed of LanceDB with a table of messages; with
   long answers it is {long_ratio:.1f} times as fast, but only because mnemolog embeds just their beginning."""
 
 
