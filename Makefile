@@ -55,7 +55,7 @@ test: $(READY) ## Run the tests that say most, in about four minutes (ARGS="-k g
 	@$(PYTEST) --numprocesses logical --maxprocesses 4 tests -m 'not medium and not slow' $(ARGS)
 
 test-slow: $(MODELS) ## Run the others: the manual, adapters, long kills, every request again on Kafka (ARGS="--minutes 10" for as many as fit)
-	@$(LONG_PYTEST) tests -m 'medium or slow' $(ARGS)
+	@$(LONG_PYTEST) tests -m '(medium or slow) and not release' $(ARGS)
 
 test-all: $(MODELS) ## Run both
 	@$(LONG_PYTEST) tests $(ARGS)
