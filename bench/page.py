@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ from bench.tables import format_number, format_table
 from bench.turns.table import format_turns
 
 PAGE = Path(__file__).parent.with_name("docs") / "reference/measurements.md"
+_RUN = "{release} on {cores} cores ({processor}) and Python {python}"
 _WORK = {
     "search": "Search",
     "add": "Single adds until found, each",
@@ -33,18 +34,28 @@ _SERVERS = (
 
 
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
-    """Return the page with new tables between its marks."""
-    tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
-    tables["model"] = _format_model(results["model"]["figures"]) if "model" in results else ""
-    if turns := results.get("turns"):
-        tables["turns"] = f"{format_turns(turns['figures'])}\n{_describe_machine(turns['machine'])}"
+    """Return the page with new tables between its comments. Each table names its release and machine."""
+    peer_parts = [part for part in results if part.startswith("peers-")]
+    server_parts = [part for part, _, _ in _SERVERS]
+    tables = {
+        "peers": format_peers(results, "cpu") + _describe_runs(results, peer_parts),
+        "servers": _format_servers(results) + _describe_runs(results, server_parts),
+        "model": "",
+    }
+    if "model" in results:
+        tables["model"] = _format_model(results["model"]["figures"]) + _describe_runs(results, ["model"])
+    if "turns" in results:
+        tables["turns"] = format_turns(results["turns"]["figures"]) + _describe_runs(results, ["turns"])
+
     return re.sub(
         r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda match: f"{match[1]}\n\n{tables[match[2]]}\n{match[3]}", page
     )
 
 
-def _describe_machine(machine: Mapping[str, Any]) -> str:
-    return f"The machine has {machine['cores']} cores ({machine['processor']}) and Python {machine['python']}.\n"
+def _describe_runs(results: Mapping[str, Any], parts: Iterable[str]) -> str:
+    """Return a table's caption, with each distinct release and machine of its parts."""
+    runs = {_RUN.format_map(results[part]["machine"]) for part in parts}
+    return f"\n*Measured with {'; '.join(sorted(runs))}.*\n"
 
 
 def format_peers(results: Mapping[str, Any], clock: str) -> str:

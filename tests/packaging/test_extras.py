@@ -108,7 +108,7 @@ def test_an_extra_works_alone(extra: str, installed: Callable[[str], Path], tmp_
 def test_each_adapters_tests_pass_with_only_its_extra_installed(
     framework: str, installed: Callable[[str], Path], tmp_path: Path
 ) -> None:
-    """Its tests, which development's own environment skips, pass where it is installed."""
+    """An adapter needs no library that only another extra brings."""
     python = installed(f"embedded,{framework}") / "python"
     pip(python, "install", "pytest", "pytest-timeout")
     tests = ROOT / "tests" / "unit" / "integrations" / f"test_{framework.replace('-', '_')}.py"

@@ -55,6 +55,8 @@ def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
     (tmp_path / "docs").mkdir()
     for name in (
         "CHANGELOG",
+        "HISTORY",
+        "bench/rules",
         "CONTRIBUTING",
         "SECURITY",
         "deploy/README",
