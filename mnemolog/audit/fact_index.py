@@ -6,10 +6,11 @@ checkpoint are all read, so lagging views make an answer slower, never wrong.
 
 from __future__ import annotations
 
+import sys
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from mnemolog.audit.log_reader import AuditSubject, Facts
@@ -79,6 +80,24 @@ class FactIndex:
     async def tenant(self, tenant: str) -> Selection:
         """Select all records of a tenant."""
         return await self._select({partition: [fact_lists.of_tenant(tenant)] for partition in range(self.partitions)})
+
+    async def tenant_in_parts(self, tenant: str) -> AsyncIterator[Selection]:
+        """Select all records of a tenant, in consecutive parts of a bounded size."""
+        if self._store is None:
+            yield self.everything()
+            return
+
+        name = fact_lists.of_tenant(tenant)
+        last_parts = {}
+        for partition in range(self.partitions):
+            checkpoint = await self._store.read_checkpoint(partition)
+            end = checkpoint.offset if checkpoint else 0
+            page = await self._store.offsets(partition, name, below=end, limit=_PAGE_ROWS)
+            while len(page) == _PAGE_ROWS:
+                yield Selection({partition: _OffsetList(page, end=sys.maxsize)})
+                page = await self._store.offsets(partition, name, start=page[-1] + 1, below=end, limit=_PAGE_ROWS)
+            last_parts[partition] = _OffsetList(array("q", page), end)
+        yield Selection(last_parts)
 
     async def writer(self, tenant: str, actor: str) -> Selection:
         """Select an actor's facts about memories and messages."""

@@ -60,6 +60,23 @@ class OpenLog(Protocol):
         ...
 
 
+class FilteredReader:
+    """A log reader that shows only the records that a predicate accepts."""
+
+    def __init__(self, log: Facts, predicate: Callable[[FactRecord], bool]) -> None:
+        """Wrap a log. The predicate also gets tombstones and control records."""
+        self._log = log
+        self._predicate = predicate
+        self.end = log.end
+        self.commands = log.commands
+        self.bounds = log.bounds
+
+    async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
+        """Return a page in which the other records are emptied: only their offsets are left, for the next read."""
+        records = await self._log.facts(partition, start, limit)
+        return [record if self._predicate(record) else FactRecord("", {}, None, record.offset) for record in records]
+
+
 async def pages(
     log: Facts, partition: int, start: int = 0, below: int | None = None, on_progress: OnProgress = ignore_progress
 ) -> AsyncIterator[Sequence[FactRecord]]:

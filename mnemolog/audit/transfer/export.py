@@ -16,6 +16,7 @@ import hashlib
 import heapq
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -122,16 +123,39 @@ async def export(
         return manifest
 
     await retry_if_disturbed(attempt)
-    (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
+    write_manifest(folder, manifest)
     return manifest
+
+
+def write_manifest(folder: Path, manifest: ExportManifest) -> None:
+    """Write the manifest, which completes an export."""
+    (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
+
+
+@contextmanager
+def open_fact_writer(file: Path, manifest: ExportManifest) -> Iterator[Callable[[FactRecord], None]]:
+    """Yield a function that writes a fact to the file. Afterwards, enter the counts and the digest in the manifest."""
+    digest = hashlib.sha256()
+    types = Counter[str]()
+    with file.open("wb") as lines:
+
+        def write_fact(record: FactRecord) -> None:
+            text = line(record)
+            lines.write(text)
+            digest.update(text)
+            types[record.headers["ce_type"]] += 1
+
+        yield write_fact
+
+    manifest.facts = types.total()
+    manifest.sha256 = digest.hexdigest()
+    manifest.types = dict(sorted(types.items()))
 
 
 async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: ExportManifest, predicate: Chosen) -> bool:
     """Write the wanted facts and fill in the manifest; return False if any was erased since `extent` was computed."""
     fact_count = 0
-    digest = hashlib.sha256()
-    types = Counter[str]()
-    with file.open("wb") as lines:
+    with open_fact_writer(file, manifest) as write_fact:
         async for record in merge_partitions(
             {partition: read_with_order(log, partition, end) for partition, end in enumerate(extent.ends)}
         ):
@@ -139,12 +163,8 @@ async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: Expo
                 continue
             fact_count += 1
             if predicate(record):
-                text = line(record)
-                lines.write(text)
-                digest.update(text)
-                types[record.headers["ce_type"]] += 1
-    manifest.epoch, manifest.facts = extent.epoch, types.total()
-    manifest.sha256, manifest.types = digest.hexdigest(), dict(sorted(types.items()))
+                write_fact(record)
+    manifest.epoch = extent.epoch
     if manifest.whole:
         heads = sorted(extent.heads.items())
         manifest.heads = {str(slot): {"facts": size, "root": root.hex()} for slot, (size, root) in heads}
@@ -217,14 +237,18 @@ PlacedFact = tuple[Position, int, int, int, FactRecord]
 """A fact after its sort key: source, slot, ordinal and partition. The order is the same in every log."""
 
 
+def place_fact(record: FactRecord) -> tuple[Position, int, int]:
+    """Return the source, slot and ordinal of a fact, by which an export is sorted."""
+    return Position.parse(record.headers["source"]), int(record.headers["slot"]), int(record.headers["ordinal"])
+
+
 async def read_with_order(log: Facts, partition: int, below: int) -> AsyncIterator[PlacedFact]:
     """Yield the facts of a partition below an offset, each with its sort key."""
     if below:
         async for page in pages(log, partition, 0, below):
             for record in page:
                 if record.value is not None and record.key != CONTROL_KEY:
-                    slot_and_ordinal = int(record.headers["slot"]), int(record.headers["ordinal"])
-                    yield Position.parse(record.headers["source"]), *slot_and_ordinal, partition, record
+                    yield *place_fact(record), partition, record
 
 
 async def merge_partitions(

@@ -47,13 +47,13 @@ class AuditRequest(RequestModel):
 
 
 class Subject(AuditRequest):
-    """The scope of an audit query: a stream, an owner, or the whole tenant."""
+    """The scope of an audit query: a stream, a user, or the whole tenant."""
 
     stream: Annotated[
         str | None, Field(description="a stream's name, or the id of a memory, session, space, message or group")
     ] = None
-    agent: Annotated[str | None, Field(alias="agentID", description="an owner's agent, with invokerID")] = None
-    invoker: Annotated[str | None, Field(alias="invokerID", description="an owner's invoker, with agentID")] = None
+    agent: Annotated[str | None, Field(alias="agentID", description="only this agent's data of invokerID")] = None
+    invoker: Annotated[str | None, Field(alias="invokerID", description="a user, with all agents and sessions")] = None
 
 
 class HistoryQuery(Subject):

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from tests.support.command_line import Run, bring, facts
-from tests.support.sample_commands import add_memory, delete_memory, update_memory
+from tests.support.sample_commands import add_memory, add_message, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 
@@ -35,12 +36,35 @@ def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> No
     assert (nothing.code, nothing.out) == (1, "there was nothing then\n")
 
 
+def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: Path, tmp_path: Path) -> None:
+    """In `replay`, `show` and `export`."""
+    bring(data, add_memory("oolong", invoker="cal", agent="shop"))
+    bring(data, add_message("invoice", invoker="cal", agent="billing"))
+    bring(data, add_memory("Sundays", invoker="dan", agent="shop"))
+    run("clients", "create", "--tenant", "acme")
+
+    for agent, expected in [((), ["oolong", "invoice"]), (("--agent", "shop"), ["oolong"])]:
+        folder = tmp_path / expected[-1]
+        assert run("audit", "export", str(folder), "--user", "cal", *agent).code == 0
+        for text in (
+            run("audit", "replay", "--user", "cal", *agent, "--as-of", "2100-01-01").out,
+            run("audit", "show", "--user", "cal", *agent).out,
+            (folder / "facts.jsonl").read_text(),
+        ):
+            assert re.findall("oolong|invoice|Sundays", text) == expected
+
+    assert run("audit", "export", str(tmp_path / "nobody"), "--user", "eve").out.startswith("0 facts")
+    usage = run("audit", "usage").out
+    assert "invoker cal" in usage
+    assert "invoker eve" not in usage
+
+
 def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None:
     """What is none is refused with what to write instead."""
     bring(data, add_memory())
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err
     assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2
-    assert "--user needs --agent" in run("audit", "replay", "--tenant", "acme", "--user", "ann", "--as-of", "0:0").err
+    assert "must not be empty" in run("audit", "replay", "--tenant", "acme", "--user", "", "--as-of", "0:0").err
     assert "--agent needs --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
     assert "leave out --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err

@@ -1,0 +1,203 @@
+"""Find the facts of one user in a tenant's log, so that an audit covers what the user's own export would.
+
+1. A user has their memories and conversations with every agent, their spaces with all sessions in them, the sessions in
+   which they are a participant, their events in other sessions, their tokens, and the legal holds on them.
+2. Only values name users, so the log is read twice: the tenant's facts for the user's streams, and then the slots of
+   these streams for their parents. Nothing is kept of other users' facts.
+3. A *parent* is a space or session that contains data of the user. Deleting it hides that data, so an audit reads it
+   even if it is somebody else's, but does not show it then.
+4. An *orphan* is a stream whose owner was erased with it. It may have been the user's if it lies in the slot of one of
+   their agents or spaces. An erased fact makes nothing the user's, even while Kafka has not compacted it away.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from mnemolog.audit.log_reader import AuditSubject, Facts, FilteredReader, pages
+from mnemolog.domain.aggregates.access import TokenCreated, TokenRevoked, belongs_to_user
+from mnemolog.domain.aggregates.memory import MemoryAdded
+from mnemolog.domain.aggregates.message import MessageAdded
+from mnemolog.domain.aggregates.person import PersonHeld
+from mnemolog.domain.aggregates.session import EventAppended, EventUpdated, SessionCreated
+from mnemolog.domain.aggregates.space import SpaceCreated
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.erasure.owner import OwnerErased
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.ports.audit import OnProgress, ignore_progress
+from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import slot_in, slot_of
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.schema import DEFAULT_AGENT
+from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream
+
+_ALL_VERSIONS = sys.maxsize
+_CONTENT_KINDS = {"memory", "group", "space", "session"}
+
+
+class UserFacts:
+    """Where a user's facts are. Call `find_streams`, then `find_parents_and_orphans`, and read through `reader`."""
+
+    def __init__(self, tenant: str, user: str) -> None:
+        """Start without any facts."""
+        self.tenant = tenant
+        self._user = user
+        self._is_of_tenant = AuditSubject(tenant=tenant).wants
+
+        self.streams: set[str] = set()
+        """The streams that are the user's as a whole."""
+        self.parents: set[str] = set()
+        self.orphans: set[str] = set()
+        self._events: dict[tuple[str, str], int] = {}
+        """By stream and subject of an event in somebody else's session: the last version in which it is the user's."""
+        self._token_ids: set[str] = set()
+        self._token_facts: set[str] = set()
+
+    async def find_streams(
+        self, log: Facts, partitions: Iterable[int], on_progress: OnProgress = ignore_progress
+    ) -> None:
+        """Read the tenant's facts for those of the user. Several calls may read consecutive parts of a partition."""
+        for partition in partitions:
+            async for page in pages(log, partition, on_progress=on_progress):
+                for record in filter(self._is_of_tenant, page):
+                    self._inspect_fact(decode_fact(record, linked=False))
+
+    async def find_parents_and_orphans(self, log: Facts, partitions: Iterable[int]) -> None:
+        """Read the facts of `list_slots` for the streams that matter to the user without naming them."""
+        own_slots = self._list_own_slots()
+        self.parents = {session for session, _ in self._events}
+        for partition in partitions:
+            async for page in pages(log, partition):
+                for record in filter(self._is_of_tenant, page):
+                    if record.headers["ce_type"] == SessionCreated.TYPE:
+                        self._add_parent(decode_fact(record, linked=False))
+                    elif _is_erasure(record) and int(record.headers["slot"]) in own_slots:
+                        self._add_orphan(decode_fact(record, linked=False))
+
+    def list_slots(self) -> set[int]:
+        """Return the slots of all facts that an audit of the user reads. A session is in the slot of its space."""
+        names = self.streams | {session for session, _ in self._events}
+        slots = self._list_own_slots() | {slot_in(own_id(name)) for name in names}
+        if self._token_facts:
+            slots.add(slot_of(self.tenant))
+        return slots
+
+    def reader(self, log: Facts) -> Facts:
+        """Return a reader of the user's facts, of their parents' facts, and of the orphans' erasures."""
+        return FilteredReader(log, self._is_needed)
+
+    def owns_fact(self, name: str, subject: str, version: int) -> bool:
+        """Tell whether the fact with this stream, subject and version is the user's."""
+        if name in self.streams or fact_key(name, version) in self._token_facts:
+            return True
+        return version <= self._events.get((name, subject), -1)
+
+    def has_event(self, name: str, subject: str) -> bool:
+        """Tell whether an event in somebody else's session is or was the user's."""
+        return (name, subject) in self._events
+
+    def is_emitter(self, emitter: Mapping[str, Any]) -> bool:
+        """Tell whether an event's emitter is the user, and not an agent of the same name."""
+        return emitter.get("id") == self._user and emitter.get("type") != "agent"
+
+    # ---- the first reading -------------------------------------------------------------------------------------------
+
+    def _inspect_fact(self, fact: Fact) -> None:
+        match fact.payload:
+            case Erased() as erased:
+                self._drop_erased(fact, erased)
+            case TokenCreated() | TokenRevoked() as change:
+                self._track_token(fact, change)
+            case EventAppended(emitter=emitter) | EventUpdated(emitter=emitter) if emitter:
+                self._track_event(fact, emitter)
+            case _ if self._names_user_as_owner(fact):
+                self.streams.add(fact.stream)
+
+    def _names_user_as_owner(self, fact: Fact) -> bool:
+        match fact.payload:
+            case MemoryAdded(invoker=user) | MessageAdded(invoker=user) | OwnerErased(invoker=user):
+                return user == self._user
+            case SpaceCreated(user=user) | PersonHeld(user=user):
+                return user == self._user
+            # Anybody can write the name SHARED into a session, but the shared memories have none.
+            case SessionCreated(space=space, participants=participants) if self._user != SHARED:
+                return self._user in participants or stream(self.tenant, "space", space) in self.streams
+            case _:
+                return False
+
+    def _track_event(self, fact: Fact, emitter: Mapping[str, Any]) -> None:
+        if fact.stream in self.streams or self._user == SHARED:
+            return
+        event = (fact.stream, fact.subject)
+        if self.is_emitter(emitter):
+            self._events[event] = _ALL_VERSIONS
+        elif self._events.get(event) == _ALL_VERSIONS:  # This update gives the event to another emitter.
+            self._events[event] = fact.version - 1
+
+    def _track_token(self, fact: Fact, change: TokenCreated | TokenRevoked) -> None:
+        if isinstance(change, TokenCreated):
+            if belongs_to_user(change.model_dump() | {"id": change.token}, self._user):
+                self._token_ids.add(change.token)
+            else:  # The id of a revoked token may be used again.
+                self._token_ids.discard(change.token)
+        if change.token in self._token_ids:
+            self._token_facts.add(fact_key(fact.stream, fact.version))
+
+    def _drop_erased(self, fact: Fact, erased: Erased) -> None:
+        if _erases_owner(fact):
+            self.streams.discard(fact.stream)
+        for stub in erased.took:
+            self._events.pop((fact.stream, stub.subject), None)
+
+    # ---- the second reading ------------------------------------------------------------------------------------------
+
+    def _list_own_slots(self) -> set[int]:
+        """Return the slots of the user's spaces, of the agents that still have data, and of the default agent."""
+        slots = {slot_in(own_id(name)) for name in self.streams if kind_of(name) not in {"session", "person"}}
+        return slots | {slot_of(self.tenant, DEFAULT_AGENT, self._user)}
+
+    def _add_parent(self, fact: Fact) -> None:
+        if isinstance(fact.payload, SessionCreated) and (fact.stream in self.streams or fact.stream in self.parents):
+            self.parents.add(stream(self.tenant, "space", fact.payload.space))
+
+    def _add_orphan(self, fact: Fact) -> None:
+        if kind_of(fact.stream) in _CONTENT_KINDS and _erases_owner(fact) and fact.stream not in self.streams:
+            self.orphans.add(fact.stream)
+
+    # ---- the audit's own reading -------------------------------------------------------------------------------------
+
+    def _is_needed(self, record: FactRecord) -> bool:
+        name = record.key.rpartition("@")[0]  # A tombstone has no headers.
+        if name in self.streams or record.key in self._token_facts:
+            return True
+        if record.value is None:
+            return name in self.parents
+        if name in self.parents:
+            subject = record.headers["ce_subject"]
+            return subject == own_id(name) or self.has_event(name, subject)
+        if name in self.orphans:
+            return _is_erasure(record)
+
+        # An erasure that has begun since the first reading hides the user's data, too.
+        if self._is_of_tenant(record) and record.headers["ce_type"] == OwnerErased.TYPE:
+            return self._names_user_as_owner(decode_fact(record, linked=False))
+        return False
+
+
+def _is_erasure(record: FactRecord) -> bool:
+    return ".erased." in record.headers["ce_type"]
+
+
+def _erases_owner(fact: Fact) -> bool:
+    """Tell whether a fact erases the last one that names its stream's owner.
+
+    In a conversation, each message names the owner. In other streams, only the first fact does.
+    """
+    if not isinstance(fact.payload, Erased):
+        return False
+    if kind_of(fact.stream) == "group":
+        return fact.payload.ended
+    return any(stub.version == 0 for stub in fact.payload.took)
