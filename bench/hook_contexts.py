@@ -26,7 +26,7 @@ from mnemolog.client.importer.items import Chat, ExportedMessage
 from mnemolog.client.importer.reading import read_exports
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.events import ANSWER, PROMPT, START, Conversation
-from mnemolog.hooks.notes import Notes
+from mnemolog.hooks.state import HookState
 
 _USER, _AGENT = "local", "project:bench"
 _TOKEN_CHARACTERS = 4
@@ -71,7 +71,7 @@ class Developer:
         """Send an event, and return the text that it adds."""
         event = {"hook_event_name": name, "session_id": session, **fields}
         with closing(Caller(self._folder, None, time.monotonic() + _TIMEOUT_SECONDS)) as caller:
-            text = Conversation(event, caller, Notes(self._folder, session), _USER, _AGENT).handle_event()
+            text = Conversation(event, caller, HookState(self._folder, session), _USER, _AGENT).handle_event()
         self.given[session] += text
         return text
 

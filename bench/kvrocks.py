@@ -131,7 +131,7 @@ class Side:
         async def rewrite() -> None:
             files = RedisFiles(connect(self.url), now, app="bench", pause=0.001)
             try:
-                await files.note_drop()
+                await files.record_drop()
                 while not await files.step():  # noqa: ASYNC110 -- a projector's rewrite may be running
                     await asyncio.sleep(0.1)
             finally:

@@ -54,7 +54,7 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
 
 async def count_erased_after(selection: OwnedRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
     """Return how many messages were erased after one of the selected owner's, given the `later` ones that remain."""
-    # An erasure notes the next number. If a message has come since, the row is dated, and that message tells it.
+    # An erasure records the next number. If a message has come since, the row is dated, and that message tells it.
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
     next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
     next_numbers += [row["number"] + 1 for row in (message, *later)]

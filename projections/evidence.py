@@ -30,8 +30,8 @@ class Evidence(NamedTuple):
 async def find_evidence(store: Store, partitions: int, tenant: str) -> list[Evidence]:
     """Return all of a tenant's shared memories that are kept for a hold, current or retired."""
     finder = RecordFinder(store, partitions)
-    notes = finder.scan_new(keys.index("persons", tenant), {})
-    held_users = {note["user"] async for note in notes if note["what"] == "hold"}
+    holds_and_erasures = finder.scan_new(keys.index("persons", tenant), {})
+    held_users = {row["user"] async for row in holds_and_erasures if row["what"] == "hold"}
 
     holders: dict[str, set[str]] = defaultdict(set)
     for user in held_users:

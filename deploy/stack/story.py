@@ -8,7 +8,7 @@ from contextlib import closing
 from kafka import KafkaConsumer, TopicPartition
 
 from mnemolog import Memory, Publisher
-from mnemolog.cli.demo.story import TIMEOUT_SECONDS, Story, print_heading, print_note
+from mnemolog.cli.demo.story import TIMEOUT_SECONDS, Story, print_detail, print_heading
 from mnemolog.consumers import decode_record
 from mnemolog.domain.values.topics import FACTS, INBOX
 from mnemolog.process.server_process import run, run_json
@@ -31,7 +31,7 @@ def tell_story(url: str, kafka: str, prefix: str = "") -> None:
         story.show_erasure(home, lambda: _read_facts(kafka, prefix + FACTS))
 
     story.begin_step("The log still verifies")
-    print_note(run("audit", "verify"))
+    print_detail(run("audit", "verify"))
     print_heading("Next: docs/kafka/publishing.md.")
 
 

@@ -8,11 +8,11 @@ import sys
 from pathlib import Path
 
 from mnemolog.cli.operator.reads import record_reads
-from mnemolog.cli.terminal.options import add_common_options, add_notes
+from mnemolog.cli.terminal.options import add_common_options, add_epilog
 from mnemolog.folder.backup import create_backup
 from mnemolog.settings.settings import Settings
 
-_NOTES = """\
+_EPILOG = """\
 A backup contains:
 
 - `mnemolog.db`, with the log and the views as one consistent snapshot;
@@ -40,7 +40,7 @@ def add_backup(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog backup`."""
     parser.add_argument("to", metavar="TO", type=Path, help="a new folder, or a new file that ends with .tar")
     add_common_options(parser)
-    add_notes(parser, _NOTES)
+    add_epilog(parser, _EPILOG)
     parser.set_defaults(run=backup)
 
 

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from mnemolog.cli.operator.connection import TenantCalls, connect
-from mnemolog.cli.terminal.options import add_notes, add_subcommand, add_verbs, bind_command
+from mnemolog.cli.terminal.options import add_epilog, add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
@@ -20,7 +20,7 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import Settings
 
-_TENANT_NOTES = """\
+_TENANT_EPILOG = """\
 The tenant keeps its credentials and its retention policy, and its usage log
 stays without names. Over HTTP, use `POST /v1/admin/erasures`.
 """
@@ -157,7 +157,7 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
     )
     tenant.add_argument("tenant", help="the tenant")
     _add_erase_options(tenant, "tenant")
-    add_notes(tenant, _TENANT_NOTES)
+    add_epilog(tenant, _TENANT_EPILOG)
 
 
 def _add_erase_options(command: argparse.ArgumentParser, kind: str) -> None:

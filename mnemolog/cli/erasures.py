@@ -11,7 +11,7 @@ from mnemolog.audit.transfer.erasure_list import write
 from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.operator.connection import connect, open_store
 from mnemolog.cli.operator.deployment import open_audit_log
-from mnemolog.cli.terminal.options import add_common_options, add_notes, add_runtime_option, add_subcommand, add_verbs
+from mnemolog.cli.terminal.options import add_common_options, add_epilog, add_runtime_option, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
@@ -20,7 +20,7 @@ from mnemolog.server.retention.erasure_list import apply
 from mnemolog.settings.kept import read_kept
 from mnemolog.settings.settings import Settings
 
-_LIST_NOTES = """\
+_LIST_EPILOG = """\
 A list belongs to one log, and never overwrites the list of another. So if your
 folder is lost and a program creates an empty one, this command fails, and the
 list that you need survives.
@@ -30,7 +30,7 @@ writing the same file, because erasures that only the older list knows are
 kept. A damaged list is replaced, with a warning. Outside a terminal, stderr
 stays empty unless something is wrong.
 """
-_APPLY_NOTES = """\
+_APPLY_EPILOG = """\
 This command is idempotent. An old list never erases newer data, and never
 overrules a later retirement or undo. It does place the legal holds that were
 in force when it was written.
@@ -85,11 +85,11 @@ def add_erasures(parser: argparse.ArgumentParser) -> None:
     listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
     listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an older list is replaced")
     listing.add_argument("--force", action="store_true", help="also replace the list of another log")
-    add_notes(listing, _LIST_NOTES)
+    add_epilog(listing, _LIST_EPILOG)
     applying = add_subcommand(group, "apply", "repeat in this log the erasures, holds and undos of a list")
     applying.add_argument("file", metavar="FILE", type=Path, help="the list")
     applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
-    add_notes(applying, _APPLY_NOTES)
+    add_epilog(applying, _APPLY_EPILOG)
     for command, run in ((listing, _run_list), (applying, _run_apply)):
         add_common_options(command)
         add_runtime_option(command, "where the log is")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.cli.terminal.options import add_notes
+from mnemolog.cli.terminal.options import add_epilog
 from mnemolog.hooks.command import add_hook_options, run_hook
 from mnemolog.settings.settings import Settings
 
 _OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "budget", "timeout")
-_NOTES = """\
+_EPILOG = """\
 A hook always exits with 0, and gives up after four fifths of its timeout. The
 agent then goes on without memory, and shows the reason once in each
 conversation. The next prompt tries again.
@@ -111,7 +111,7 @@ both times together.
 def add_hook(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hook`."""
     add_hook_options(parser)
-    add_notes(parser, _NOTES)
+    add_epilog(parser, _EPILOG)
     parser.set_defaults(run=run)
 
 

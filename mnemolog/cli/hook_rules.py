@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-from mnemolog.cli.terminal.options import add_notes
+from mnemolog.cli.terminal.options import add_epilog
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options, parse_hook_options
@@ -21,7 +21,7 @@ from mnemolog.settings.settings import Settings
 
 _DEFAULT_TIMEOUT_SECONDS = 6 * TIMEOUT_SECONDS
 _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
-_NOTES = """\
+_EPILOG = """\
 Without --data and --to, the options of the installed hooks count.
 
 Pinning. `remember:` pins the rest of a prompt, or each item if that is a list.
@@ -57,7 +57,7 @@ def add_rules(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hooks rules`. They match the hooks' options, and so select the same memory."""
     parser.add_argument("--drop", metavar="WORDS", help="drop the one rule that contains these words")
     add_hook_options(parser)
-    add_notes(parser, _NOTES)
+    add_epilog(parser, _EPILOG)
     parser.set_defaults(run=_run)
 
 

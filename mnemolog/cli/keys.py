@@ -11,8 +11,8 @@ from mnemolog.cli.access import run_verb
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.options import (
     add_common_options,
+    add_epilog,
     add_json_option,
-    add_notes,
     add_runtime_option,
     add_subcommand,
     add_verbs,
@@ -24,7 +24,7 @@ from mnemolog.producers.signing import KeyFile, Signer, renewed
 from mnemolog.server.command_signing import new_seed
 from mnemolog.settings.settings import BadConfiguration, Settings
 
-_CREATE_NOTES = """\
+_CREATE_EPILOG = """\
 A key needs a current grant, which expires after MNEMOLOG_GRANT_HOURS. Any
 gateway gives out the next one at `POST /keys/{id}/grant`. Rate-limit that route
 at the proxy, like `/oauth/token`.
@@ -39,7 +39,7 @@ day less ten minutes, and within that time a replayed command is deduplicated by
 its id. Two kinds are not: rejected commands, and accepted ones after 10,000
 newer ones of their slot. Clock skew of up to five minutes is tolerated.
 """
-_AUTHORITY_NOTES = """\
+_AUTHORITY_EPILOG = """\
 Once MNEMOLOG_AUTHORITIES is set, a signature must be valid if there is one.
 Projectors and audits do not need MNEMOLOG_AUTHORITY_KEY.
 
@@ -84,7 +84,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     create.add_argument("--id", help="the key's id (default: a random one)")
     create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")
     secret_file.add_out_option(create)
-    add_notes(create, _CREATE_NOTES)
+    add_epilog(create, _CREATE_EPILOG)
     revoke = add_subcommand(
         group, "revoke", "revoke a key: it gets no further grant, and the last one ends within hours"
     )
@@ -106,7 +106,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     )
     add_json_option(authority)
     secret_file.add_out_option(authority)
-    add_notes(authority, _AUTHORITY_NOTES)
+    add_epilog(authority, _AUTHORITY_EPILOG)
     authority.set_defaults(run=_run_authority)
 
 

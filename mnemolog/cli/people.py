@@ -16,8 +16,8 @@ from mnemolog.cli.erase import wait_for_eraser
 from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal.options import (
     add_common_options,
+    add_epilog,
     add_json_option,
-    add_notes,
     add_runtime_option,
     add_subcommand,
     add_verbs,
@@ -30,7 +30,7 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.service.people.models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 from mnemolog.settings.settings import Settings
 
-_HOLD_NOTES = """\
+_HOLD_EPILOG = """\
 The person must have some data already. The hold covers every agent, and what
 is stored later. Until its release, a deletion is refused with `Conflict`, and
 retention skips the person. Memories can still be changed, retired and undone,
@@ -213,7 +213,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
             command.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")
         if verb == "hold":
             command.add_argument("--reason", help="the reason, such as a case number")
-            add_notes(command, _HOLD_NOTES)
+            add_epilog(command, _HOLD_EPILOG)
         if verb == "erase":
             command.add_argument("--dry-run", action="store_true", help="only show what would be erased")
             command.add_argument("--idempotency-key", metavar="KEY", help="a repeat with it spares what is newer")

@@ -13,7 +13,7 @@ from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.retention_policy import add_policy_verbs
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import add_notes, add_subcommand, add_verbs, bind_command
+from mnemolog.cli.terminal.options import add_epilog, add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
@@ -35,7 +35,7 @@ _PLACE_DESCRIPTIONS = {
 }
 _QDRANT_DESCRIPTIONS = {unpurged.VECTORS: "erased points that stay in Qdrant until a `vectors` worker removes them"}
 
-_SWEEP_NOTES = """\
+_SWEEP_EPILOG = """\
 The nightly sweep runs at `MNEMOLOG_RETENTION_AT`, in the time zone
 `MNEMOLOG_RETENTION_ZONE`. A server that was down at that time sweeps at its
 next start. You can interrupt a sweep, repeat it, or run two at once.
@@ -50,7 +50,7 @@ A sweep leaves three things:
   sends it again. They have no text, but are stored under the person's name. So
   the person stays listed with 0 messages until `mnemolog people erase`.
 """
-_STATUS_NOTES = """\
+_STATUS_EPILOG = """\
 Once a folder is closed, no file contains erased data, because closing after an
 erasure rewrites `mnemolog.db`. If its last program is killed, the next program
 finishes the cleanup.
@@ -167,13 +167,13 @@ def add_retention(parser: argparse.ArgumentParser) -> None:
     sweep.add_argument("--as-of", metavar="T", help="sweep as of this time; a day is all of it (default: now)")
     sweep.add_argument("--tenant", help="one tenant only")
     sweep.add_argument("--dry-run", action="store_true", help="only count what would be deleted")
-    add_notes(sweep, _SWEEP_NOTES)
+    add_epilog(sweep, _SWEEP_EPILOG)
 
     status = add_subcommand(
         group, "status", "show what is hidden but not erased, and what may still contain erased data"
     )
     status.add_argument("--log", action="store_true", help="also search the log for erased values")
-    add_notes(status, _STATUS_NOTES)
+    add_epilog(status, _STATUS_EPILOG)
 
     report = add_subcommand(group, "report", "show what was deleted each night, and whether the report was altered")
     for command, verb in ((sweep, "sweep"), (status, "status"), (report, "report")):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.operator.deployment import serve
-from mnemolog.cli.terminal.options import add_common_options, add_notes, add_runtime_option
+from mnemolog.cli.terminal.options import add_common_options, add_epilog, add_runtime_option
 from mnemolog.settings.settings import Settings
 
-_NOTES = """\
+_EPILOG = """\
 The first start on a folder without tokens prints one with the right `program`,
 and a link to the console, unless `MNEMOLOG_FIRST_TOKEN=false`. A second server
 on the same folder refuses to start.
@@ -33,7 +33,7 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         help="accept requests without credentials; for local development only",
     )
     add_runtime_option(parser, "what it runs on")
-    add_notes(parser, _NOTES)
+    add_epilog(parser, _EPILOG)
     parser.set_defaults(run=_run_serve)
 
 

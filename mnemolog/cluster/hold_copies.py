@@ -23,7 +23,7 @@ async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_c
     The commands are idempotent, so this may be repeated. Raises Unavailable.
     """
     held_slots = defaultdict(set)
-    notes = {}
+    holds = {}
     for partition in range(partitions):
         async for page in pages(log, partition):
             for record in page:
@@ -32,10 +32,10 @@ async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_c
                 fact = decode_fact(record)
                 if isinstance(hold := fact.payload, PersonHeld):
                     held_slots[fact.tenant, hold.user].add(fact.slot)
-                    notes[fact.tenant, hold.user] = fact.stream, hold.reason
+                    holds[fact.tenant, hold.user] = fact.stream, hold.reason
 
     commands = defaultdict(list)
-    for (tenant, user), (stream, reason) in notes.items():
+    for (tenant, user), (stream, reason) in holds.items():
         for slot in set(list_hold_slots(tenant, partitions)) - held_slots[tenant, user]:
             command = HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason),))
             identifier = command_id(tenant, ACTOR, f"{stream} in {slot}")
@@ -44,4 +44,4 @@ async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_c
 
     for partition, records in commands.items():
         await log.append(partition, records)
-    return len(notes)
+    return len(holds)

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from mnemolog.cluster.clients import app_name, redis
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport
-from mnemolog.projections.redis_store.files import name_drop_mark
+from mnemolog.projections.redis_store.files import name_drop_flag
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.reachability import find_unreachable
 from mnemolog.settings.settings import Settings
@@ -27,7 +27,7 @@ async def open_redis_probe(settings: Settings) -> AsyncIterator[Probe]:
     """Provide a probe of each partition's node, and of the nodes that all partitions need."""
     app = app_name(settings)
     partitions = {PartitionKeys(app, "probe", p).checkpoint: p for p in range(settings.partitions)}
-    partitions[name_drop_mark(app)] = SHARED
+    partitions[name_drop_flag(app)] = SHARED
     wire = RedisTransport(redis(settings), _TIMEOUT_SECONDS)
 
     async def probe() -> Mapping[int, str]:

@@ -22,14 +22,14 @@ def find_hits(result: str) -> list[dict[str, Any]]:
     """Return the fields of the first hits in a result's text, each with its `version`."""
     hits: dict[str, dict[str, Any]] = {}
 
-    def note_hit(fields: dict[str, Any]) -> None:
+    def collect_hit(fields: dict[str, Any]) -> None:
         hit = {"version": 1, **fields}  # A message has none.
         if len(hits) < _MOST_HITS and _is_hit(hit):
             hits[hit["id"]] = hit
 
     if '"agent"' in result:
         with suppress(ValueError, RecursionError):  # A result that was cut has whole hits up to the cut.
-            json.loads(result, object_hook=note_hit)
+            json.loads(result, object_hook=collect_hit)
     return [*hits.values()]
 
 

@@ -17,7 +17,7 @@ from typing import Any
 from mnemolog.domain.values.errors import Malformed
 
 # UTF-32 comes before UTF-16, because its little-endian mark begins with that of UTF-16.
-_MARKS = (
+_BOMS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -69,13 +69,13 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
     pending_return = ""
     for block in chain(blocks, [None]):
         if decoder is None and block is not None:
-            detected_encoding, mark_length = _detect_encoding(block)
+            detected_encoding, bom_length = _detect_encoding(block)
             name = codecs.lookup(encoding or detected_encoding).name
             if name in _NO_CHARSETS:
                 raise LookupError(name)
             # Undecodable bytes become lone surrogates, which valid text never has, so `check_line` can locate them.
             decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
-            block = block[mark_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
+            block = block[bom_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
             return
 
@@ -135,9 +135,9 @@ def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
 
 def _detect_encoding(head: bytes) -> tuple[str, int]:
     """Detect the encoding from a file's first bytes, and return it with the BOM's length. Raises Malformed."""
-    for mark, encoding in _MARKS:
-        if head.startswith(mark):
-            return encoding, len(mark)
+    for bom, encoding in _BOMS:
+        if head.startswith(bom):
+            return encoding, len(bom)
     for magic, description in _NO_TEXT.items():
         if head.startswith(magic):
             message = f"this is {description}"

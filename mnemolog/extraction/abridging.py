@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from mnemolog.projections.words.telling import split_sentences
+from mnemolog.projections.words.content_words import split_sentences
 
 _END_BYTES = _OUTLINE_BYTES = 500
 _MIN_ENTRY_BYTES, _MAX_ENTRY_BYTES = 30, 150

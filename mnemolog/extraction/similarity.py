@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.projections.words.content_words import find_content_words
 
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
 _UNRELATED_TEXTS = (
@@ -27,7 +27,7 @@ Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 
 def find_stems(text: str) -> set[str]:
     """Return the prefixes of a text's content words, so that "allergy" matches "allergic". Numbers stay whole."""
-    return {word[:_STEM_LETTERS] if word.isalpha() else word for word in find_telling_words(text)}
+    return {word[:_STEM_LETTERS] if word.isalpha() else word for word in find_content_words(text)}
 
 
 async def measure_similarities(

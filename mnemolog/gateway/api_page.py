@@ -122,11 +122,13 @@ def _list_fields(schema: Schema, prefix: str = "") -> Iterator[str]:
 
 
 def _render_parameter(parameter: dict[str, Any]) -> str:
-    notes = [f"in the {parameter['in']}", *(["required"] if parameter.get("required") else [])]
-    return _render_field(parameter["name"], {**parameter["schema"], "description": parameter.get("description")}, notes)
+    remarks = [f"in the {parameter['in']}", *(["required"] if parameter.get("required") else [])]
+    return _render_field(
+        parameter["name"], {**parameter["schema"], "description": parameter.get("description")}, remarks
+    )
 
 
-def _render_field(name: str, schema: Schema, notes: list[str]) -> str:
+def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
     forms = [schema, *_list_alternatives(schema)]
     limits = [text.format(form[keyword]) for form in forms for keyword, text in _LIMITS.items() if keyword in form]
     default = [f"default {json.dumps(schema['default'], ensure_ascii=False)}"] if "default" in schema else []
@@ -134,7 +136,7 @@ def _render_field(name: str, schema: Schema, notes: list[str]) -> str:
     description = next((form["description"] for form in described if form.get("description")), "")
     return (
         f"<tr><td><code>{escape(name)}</code><td>{_render_type(schema)}<td>{_render_text(description)} "
-        f"<div class=quiet>{escape(', '.join([*notes, *default, *limits]))}</div>"
+        f"<div class=quiet>{escape(', '.join([*remarks, *default, *limits]))}</div>"
     )
 
 

@@ -13,7 +13,7 @@ imports only a little of the standard library. Everything else is imported lazil
     seals         proof that the person has typed a rule
     history       blocked prompts, rewinds and forks
     transcript    the reader of the agent's transcript
-    notes         the state shared between a conversation's hooks
+    state         what is shared between a conversation's hooks
     places        the user's folder, and the name of a project
     installation  the entries in an agent's settings
     shells        the command of an entry, for sh and PowerShell

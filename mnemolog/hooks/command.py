@@ -20,8 +20,8 @@ from typing import Any, NoReturn
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.events import BUDGET_TOKENS, EVENTS, PROMPT, STARTS, Conversation
-from mnemolog.hooks.notes import Notes
 from mnemolog.hooks.places import locate_memory, read_token
+from mnemolog.hooks.state import HookState
 from mnemolog.hooks.switches import is_switched_off, is_unkept
 
 TIMEOUT_SECONDS = 10
@@ -78,13 +78,13 @@ class _Hook(threading.Thread):
     def __init__(self, arguments: Sequence[str]) -> None:
         super().__init__(daemon=True)
         self.output: dict[str, Any] | None = None
-        self._notes: Notes | None = None
+        self._state: HookState | None = None
         self._option_error: MnemologError | None = None
         self._options = argparse.Namespace()
         try:
             parse_hook_options(arguments, self._options)
         except MnemologError as error:
-            # It is raised once the notes are known, so that a conversation is warned only once.
+            # It is raised once the state is known, so that a conversation is warned only once.
             self._option_error = error
         self.timeout_seconds = (self._options.timeout or TIMEOUT_SECONDS) * _USED_SHARE
 
@@ -100,7 +100,7 @@ class _Hook(threading.Thread):
 
     def warn(self, reason: str) -> dict[str, Any]:
         """Return the output that tells the person why memory is off, unless they have been told."""
-        is_first = self._notes is None or self._notes.mark_warned("off")
+        is_first = self._state is None or self._state.mark_warned("off")
         return {"systemMessage": f"mnemolog: memory is off: {reason}"} if is_first else {}
 
     def _answer_event(self) -> None:
@@ -113,7 +113,7 @@ class _Hook(threading.Thread):
             self.output = {}
             return
         memory = locate_memory(options.data, options.to)
-        self._notes = Notes(memory, event["session_id"])
+        self._state = HookState(memory, event["session_id"])
         if is_switched_off(event) or (name not in STARTS and is_unkept(event)):
             self.output = {}
             return
@@ -123,11 +123,11 @@ class _Hook(threading.Thread):
         token = read_token(options.token_file, memory)
         caller = Caller(memory, options.tenant, time.monotonic() + self.timeout_seconds, token)
         try:
-            conversation = Conversation(event, caller, self._notes, user, options.agent, budget=options.budget)
+            conversation = Conversation(event, caller, self._state, user, options.agent, budget=options.budget)
             text = conversation.handle_event()
             notices = conversation.notices
             self.output = {"hookSpecificOutput": {"hookEventName": name, "additionalContext": text}} if text else {}
-            if name == PROMPT and (failure := caller.explain_model_failure()) and self._notes.mark_warned("words"):
+            if name == PROMPT and (failure := caller.explain_model_failure()) and self._state.mark_warned("words"):
                 notices.append(f"recall is by words only, as {failure}")
             if notices:
                 self.output |= {"systemMessage": "\n".join(f"mnemolog: {notice}" for notice in notices)}

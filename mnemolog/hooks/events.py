@@ -16,11 +16,11 @@ from mnemolog.domain.speech import ABOUT_RULES
 from mnemolog.domain.transcript import ACCEPTS, PENDING
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.history import History
-from mnemolog.hooks.notes import Notes, TurnNote, make_pending_mark
 from mnemolog.hooks.old_servers import downgrade_request
 from mnemolog.hooks.places import name_project
 from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
 from mnemolog.hooks.seals import make_seal
+from mnemolog.hooks.state import HookState, TurnState, make_pending_mark
 from mnemolog.hooks.transcript import Transcript
 
 START, PROMPT, ANSWER, SUBAGENT_START = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop", "SubagentStart")
@@ -33,9 +33,9 @@ _GIVEN_LIMIT = 100
 _PAGE_LIMIT = 1_000
 _PERSONS_SOURCES = (None, "user", "sdk")
 """Claude Code may name a prompt's source. These sources are the person; all others are timers and programs."""
-_RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
-_REPORT_NOTE = "mnemolog has handled this prompt, so only tell the user its result: {}"
-_DROP_NOTE = (
+_RULE_INSTRUCTION = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
+_REPORT_INSTRUCTION = "mnemolog has handled this prompt, so only tell the user its result: {}"
+_DROP_INSTRUCTION = (
     "mnemolog has handled this prompt. If you have saved this rule in your own memory, delete it there, too. "
     "Then only tell the user the result: {}"
 )
@@ -53,25 +53,25 @@ class Conversation:
         self,
         event: dict[str, Any],
         caller: Caller,
-        notes: Notes,
+        state: HookState,
         user: str | None,
         agent: str | None,
         *,
         budget: int | None = None,
     ) -> None:
         """Without an `agent`, the project is the agent."""
-        notes.agent = agent or notes.agent or name_project(Path(event.get("cwd") or "."))
+        state.agent = agent or state.agent or name_project(Path(event.get("cwd") or "."))
         self.notices: list[str] = []
         self._event = event
         self._caller = caller
-        self._notes = notes
+        self._state = state
         self._budget = budget or BUDGET_TOKENS
         self._name = event["session_id"]
-        self._owner = {"user": user, "agent": notes.agent}
+        self._owner = {"user": user, "agent": state.agent}
         self._turn_id = event.get("prompt_id") or event.get("turn_id")
         self._transcript = Transcript(str(event.get("transcript_path") or ""))
-        self._history = History(caller, notes, {"name": self._name, **self._owner}, self._transcript)
-        self._rules = Rules(caller, user, notes.agent)
+        self._history = History(caller, state, {"name": self._name, **self._owner}, self._transcript)
+        self._rules = Rules(caller, user, state.agent)
 
     def handle_event(self) -> str:
         """Store the event's message, and return the text to add to the agent's history. Raises MnemologError."""
@@ -81,26 +81,26 @@ class Conversation:
         try:
             return handlers[self._event["hook_event_name"]]()
         finally:
-            self._notes.save()
+            self._state.save()
 
     def _start(self) -> str:
-        notes = self._notes
-        notes.delete_old()
+        state = self._state
+        state.delete_old()
         source = self._event.get("source")
         if source in {"compact", "clear"}:
-            notes.clear_history()
-            notes.save()
+            state.clear_history()
+            state.save()
         elif source in {"resume", "fork"}:
-            if not notes.turns and not notes.has_begun:  # Earlier versions of Claude Code call a fork a resumption.
-                notes.may_be_fork = not notes.given
-                notes.has_begun = True
+            if not state.turns and not state.has_begun:  # Earlier versions of Claude Code call a fork a resumption.
+                state.may_be_fork = not state.given
+                state.has_begun = True
                 self._history.withdraw_legacy_prompt()
             self._history.catch_up()
             self._pin_rule()
-        return self._record_context(self._recall_pinned(notes.list_known()))
+        return self._record_context(self._recall_pinned(state.list_known()))
 
     def _start_subagent(self) -> str:
-        """Return all rules, as a subagent has a history of its own. The parent's notes are left unchanged."""
+        """Return all rules, as a subagent has a history of its own. The parent's state is left unchanged."""
         return self._rules.set_apart(self._recall_pinned([]))
 
     def _take_prompt(self) -> str:
@@ -108,17 +108,17 @@ class Conversation:
 
         A command that lists or drops rules returns its instruction instead. A prompt without typed text begins no turn.
         """
-        notes = self._notes
+        state = self._state
         is_typed = self._event.get("source") in _PERSONS_SOURCES
         prompt = prepare_text(extract_typed(self._event.get("prompt") or "")) if is_typed else ""
         key = self._make_key(prompt)
-        repeated_turn = notes.turns[-1] if notes.turns and notes.turns[-1]["key"].startswith(key) else None
+        repeated_turn = state.turns[-1] if state.turns and state.turns[-1]["key"].startswith(key) else None
         if repeated_turn is None:
             self._history.catch_up()
             self._pin_rule()
         # The answer to a notification may finish the person's task, so it is stored. It is skipped only if the person
         # has typed nothing in this conversation, which is then the agent's own chore.
-        notes.skips_answer = not prompt and not notes.turns and not notes.has_begun
+        state.skips_answer = not prompt and not state.turns and not state.has_begun
         order = parse_rule_order(prompt)
         if instruction := self._handle_rule_order(order):
             return instruction
@@ -127,46 +127,46 @@ class Conversation:
         if order is None:
             self._warn_of_unpinned_rule(prompt)
         missed_context = self._give_missed()
-        turn = repeated_turn or notes.add_turn(key, self._turn_id, self._transcript.path)
+        turn = repeated_turn or state.add_turn(key, self._turn_id, self._transcript.path)
         is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
         context = self._begin_turn(prompt, turn)
         if is_rule and not turn["is_pending"]:
             self._store_rule(turn)
-        return "\n".join(filter(None, [missed_context, context, _RULE_NOTE * is_rule]))
+        return "\n".join(filter(None, [missed_context, context, _RULE_INSTRUCTION * is_rule]))
 
-    def _begin_turn(self, prompt: str, turn: TurnNote) -> str:
+    def _begin_turn(self, prompt: str, turn: TurnState) -> str:
         """Store a prompt, and return its context. If the call is rejected, store the prompt alone and re-raise."""
-        notes = self._notes
-        notes.question = None
-        notes.save()  # if this hook times out, the answer must not be attached to an earlier question
+        state = self._state
+        state.question = None
+        state.save()  # if this hook times out, the answer must not be attached to an earlier question
         pending_mark = make_pending_mark(turn) if turn["transcript"] else None
-        marks = {PENDING: pending_mark, ACCEPTS: notes.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
+        marks = {PENDING: pending_mark, ACCEPTS: state.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
         metadata = _make_metadata(marks)
-        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": notes.in_view, **metadata}
+        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": state.in_view, **metadata}
         request |= {"pending": True} if pending_mark else {}  # A server that would ignore the mark refuses this field.
-        notes.add_message()
+        state.add_message()
         try:
             begun = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
         except Refused:  # The search may have failed, and storing the prompt needs no search.
-            self._note_question(turn, self._append({"role": "user", "text": prompt, **metadata}, turn["key"]))
+            self._record_question(turn, self._append({"role": "user", "text": prompt, **metadata}, turn["key"]))
             raise
-        self._note_question(turn, begun["question"])
+        self._record_question(turn, begun["question"])
         return self._record_context(begun["context"])
 
-    def _note_question(self, turn: TurnNote, question: dict[str, Any] | None) -> None:
+    def _record_question(self, turn: TurnState, question: dict[str, Any] | None) -> None:
         if question is not None:
-            self._notes.question = turn["question"] = question["id"]
+            self._state.question = turn["question"] = question["id"]
             turn["stored"] = question["created"]
 
     def _is_first_turn(self) -> bool:
-        return len(self._notes.turns) == 1 and not self._notes.has_begun
+        return len(self._state.turns) == 1 and not self._state.has_begun
 
     def _give_missed(self) -> str:
         """Return the context that the first prompt after a rewind should have had."""
-        turn = self._notes.turns[-1] if self._notes.turns else None
+        turn = self._state.turns[-1] if self._state.turns else None
         if turn is None or not turn["has_missed_context"] or (prompt := self._read_prompt(turn)) is None:
             return ""
-        request = {"query": prompt["text"], "conversation": self._name, "skip_last": self._notes.in_view}
+        request = {"query": prompt["text"], "conversation": self._name, "skip_last": self._state.in_view}
         # Recall as for a first turn: a later turn's hits must beat the running conversation, which now includes this
         # prompt.
         context = self._recall("recall.context", request, is_first=True)
@@ -176,20 +176,20 @@ class Conversation:
         return text
 
     def _finish_turn(self) -> str:
-        notes = self._notes
+        state = self._state
         self._history.catch_up(has_answered=True, turn_id=self._turn_id)
-        answer = "" if notes.skips_answer else prepare_text(self._event.get("last_assistant_message") or "")
+        answer = "" if state.skips_answer else prepare_text(self._event.get("last_assistant_message") or "")
         stored = self._store_answer(answer) if answer else None
-        if stored and notes.turns and not notes.turns[-1]["is_inherited"]:
-            notes.turns[-1]["answer"] = stored["id"]
+        if stored and state.turns and not state.turns[-1]["is_inherited"]:
+            state.turns[-1]["answer"] = stored["id"]
         if stored and stored.get("withdrawn"):
-            self._note_erased(stored["id"])
-            if notes.mark_warned("gone"):
+            self._record_erased(stored["id"])
+            if state.mark_warned("gone"):
                 self.notices.append(_GONE_NOTICE)
         self._pin_rule()
         return ""
 
-    def _note_erased(self, answer_id: str) -> None:
+    def _record_erased(self, answer_id: str) -> None:
         """Record which of the texts behind a withdrawn answer are erased, so that they withdraw no further answer.
 
         Neither does the answer itself. It may be innocent, and an undone source is still checked.
@@ -198,8 +198,8 @@ class Conversation:
         request = {"name": self._name, "order": "newest", "limit": _PAGE_LIMIT, **self._owner}
         stored_ids = {row["id"] for row in self._caller.call_with_retry("conversations.messages", request)["items"]}
         erased_ids = {item["id"] for item in items if item["status"] == "erased"}
-        erased_ids |= {*self._notes.list_own_ids()} - stored_ids
-        self._notes.erased = sorted({*self._notes.erased, *erased_ids, answer_id})
+        erased_ids |= {*self._state.list_own_ids()} - stored_ids
+        self._state.erased = sorted({*self._state.erased, *erased_ids, answer_id})
 
     # ---- rules -------------------------------------------------------------------------------------------------------
 
@@ -208,37 +208,37 @@ class Conversation:
 
         For a list or drop command, run it and return the agent's instruction.
         """
-        notes = self._notes
+        state = self._state
         # The mark is set before any call can fail, and holds for further prompts within the turn.
-        is_in_rule_turn = bool(self._turn_id) and notes.rule_turn == self._turn_id
-        notes.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
+        is_in_rule_turn = bool(self._turn_id) and state.rule_turn == self._turn_id
+        state.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
         if order is None or order.verb == "remember":
             return ""
         if instruction := self._change_rules(order):
-            notes.skips_answer = True
+            state.skips_answer = True
         elif not is_in_rule_turn:  # A "forget:" that names no rule is an ordinary prompt.
-            notes.rule_turn = None
+            state.rule_turn = None
         return instruction
 
     def _warn_of_unpinned_rule(self, prompt: str) -> None:
         """Tell the person once that a prompt which only resembles a rule has pinned nothing."""
-        if "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and self._notes.mark_warned("rule"):
+        if "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and self._state.mark_warned("rule"):
             self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
 
     def _pin_rule(self) -> None:
         """Pin the rule of the last prompt, which has been accepted by now, and tell the person."""
-        turns = self._notes.turns
+        turns = self._state.turns
         if turns and turns[-1]["has_unpinned_rule"] and (texts := self._store_rule(turns[-1])):
             self.notices += [f"pinned for this project: {shorten(text)}" for text in texts]
             self.notices[-1] += f"\n{LIST_HINT}"
 
-    def _store_rule(self, turn: TurnNote) -> list[str]:
+    def _store_rule(self, turn: TurnState) -> list[str]:
         """Pin a turn's rules and return their texts; none if its prompt was erased or undone meanwhile."""
         prompt = self._read_prompt(turn)
         order = parse_rule_order(prompt["text"]) if prompt else None
         texts = split_rules(order.text) if order else []
         if texts:
-            self._notes.add_given(self._rules.pin(texts, self._name, f"{turn['key']}-rule"))
+            self._state.add_given(self._rules.pin(texts, self._name, f"{turn['key']}-rule"))
         turn["has_unpinned_rule"] = False
         return texts
 
@@ -246,16 +246,16 @@ class Conversation:
         """List or drop rules, and return the instruction for the agent; "" if the prompt is about no rule."""
         if order.verb == "list":
             self.notices.append(self._rules.describe())
-            return _REPORT_NOTE.format(self.notices[-1])
+            return _REPORT_INSTRUCTION.format(self.notices[-1])
         result = self._rules.drop(order.text)
         self.notices.append(result.news if result.match_count else f"{result.news}. {LIST_HINT}")
         if result.is_dropped:
-            return _DROP_NOTE.format(result.news)
-        return _REPORT_NOTE.format(result.news) if result.match_count else ""
+            return _DROP_INSTRUCTION.format(result.news)
+        return _REPORT_INSTRUCTION.format(result.news) if result.match_count else ""
 
     # ---- calls -------------------------------------------------------------------------------------------------------
 
-    def _read_prompt(self, turn: TurnNote) -> dict[str, Any] | None:
+    def _read_prompt(self, turn: TurnState) -> dict[str, Any] | None:
         """Return a turn's prompt, unless it was erased or undone."""
         if turn["question"] is None:
             return None
@@ -270,16 +270,16 @@ class Conversation:
     def _store_answer(self, answer: str) -> dict[str, Any] | None:
         """Store an answer with its given sources; return the message, or None if the prompt was erased."""
         key = self._make_key(answer)
-        given = self._notes.list_known()[-_GIVEN_LIMIT:]
-        seen_ids = [*(source["id"] for source in given), *self._notes.list_own_ids()]
-        # The notes have no texts to compare, so the first answer after the erasure of any of these is always withdrawn.
-        texts = dict.fromkeys(seen_id for seen_id in seen_ids if seen_id not in self._notes.erased)
-        marks = {ABOUT_RULES: self._notes.rule_turn is not None}
-        self._notes.add_message()
-        if self._notes.question is None:
-            metadata = _make_metadata({**marks, ACCEPTS: self._notes.accepted_mark})
+        given = self._state.list_known()[-_GIVEN_LIMIT:]
+        seen_ids = [*(source["id"] for source in given), *self._state.list_own_ids()]
+        # The state has no texts to compare, so the first answer after the erasure of any of these is always withdrawn.
+        texts = dict.fromkeys(seen_id for seen_id in seen_ids if seen_id not in self._state.erased)
+        marks = {ABOUT_RULES: self._state.rule_turn is not None}
+        self._state.add_message()
+        if self._state.question is None:
+            metadata = _make_metadata({**marks, ACCEPTS: self._state.accepted_mark})
             return self._append({"role": "assistant", "text": answer, "given": given, **metadata}, key, texts=texts)
-        request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
+        request = {"name": self._name, "id": self._state.question, "answer": answer, "given": given, "texts": texts}
         try:
             return dict(
                 self._caller.call_with_retry("turns.finish", request | _make_metadata(marks) | self._owner, key)
@@ -303,7 +303,7 @@ class Conversation:
 
         If an older server rejects a field, downgrade the request and retry.
         """
-        request = {"exclude": self._notes.list_known()} | request | self._owner
+        request = {"exclude": self._state.list_known()} | request | self._owner
         request |= {
             "also": [GENERAL_AGENT],
             "budget": self._budget,
@@ -321,8 +321,8 @@ class Conversation:
 
     def _record_context(self, context: dict[str, Any]) -> str:
         text = self._rules.set_apart(context)
-        self._notes.add_given(context["items"])
-        if (count := context.get("pinned_omitted")) and self._notes.mark_warned("pins"):
+        self._state.add_given(context["items"])
+        if (count := context.get("pinned_omitted")) and self._state.mark_warned("pins"):
             self.notices.append(
                 f"{count} of the pinned rules had no room in {self._budget} tokens. Shorten or drop some"
                 ' (type "remember:" to list them), or install the hooks with a higher --budget.'

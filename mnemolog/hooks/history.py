@@ -1,10 +1,10 @@
-"""Keep the memory and the notes in sync with the agent's history.
+"""Keep the memory and the state in sync with the agent's history.
 
 1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as pending. If
    the end of its turn or the transcript shows that it has reached the model, its answer or the next prompt accepts it.
    Otherwise it is withdrawn.
 2. A rewound turn is withdrawn, with its rule. What it was given counts as not given.
-3. A fork takes over its parent's notes, up to where it branches off.
+3. A fork takes over its parent's state, up to where it branches off.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from typing import Any
 from mnemolog.domain.speech import NEEDS_REPLY
 from mnemolog.domain.transcript import PENDING
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.notes import Notes, TurnNote, make_pending_mark
+from mnemolog.hooks.state import HookState, TurnState, make_pending_mark
 from mnemolog.hooks.transcript import PromptStep, Transcript
 
 
 class History:
     """Syncs one conversation with its agent's history. All methods raise MnemologError."""
 
-    def __init__(self, caller: Caller, notes: Notes, conversation: dict[str, Any], transcript: Transcript) -> None:
+    def __init__(self, caller: Caller, state: HookState, conversation: dict[str, Any], transcript: Transcript) -> None:
         """`conversation` has the `name`, the `user` and the `agent`."""
         self._caller = caller
-        self._notes = notes
+        self._state = state
         self._conversation = conversation
         self._transcript = transcript
 
@@ -33,15 +33,15 @@ class History:
 
         `turn_id` names the answered turn.
         """
-        notes = self._notes
-        last = notes.turns[-1] if notes.turns else None
+        state = self._state
+        last = state.turns[-1] if state.turns else None
         step = None
         if last is not None and last["transcript"] and last["step"] is None and not last["is_inherited"]:
             step = Transcript(last["transcript"]).find_prompt(last["offset"], last["id"])
-        if notes.may_be_fork:
+        if state.may_be_fork:
             self._inherit(step.position if step else self._transcript.measure())
-        if has_answered and notes.is_new and (prompt := self._read_last_prompt(PENDING)):
-            notes.question = prompt["id"]  # The notes are lost, and the answer must still accept its prompt.
+        if has_answered and state.is_new and (prompt := self._read_last_prompt(PENDING)):
+            state.question = prompt["id"]  # The state is lost, and the answer must still accept its prompt.
         if last is not None and last["is_pending"]:
             if last["question"] is None:
                 self._recover_prompt(last)
@@ -49,26 +49,26 @@ class History:
             is_own_end = last["opens_turn"] and (None in {turn_id, last["id"]} or turn_id == last["id"])
             if (has_answered and is_own_end) or (step is not None and (has_answered or step.has_reached_model)):
                 last["is_pending"] = False
-                notes.accepted_mark = make_pending_mark(last) if last["question"] else notes.accepted_mark
+                state.accepted_mark = make_pending_mark(last) if last["question"] else state.accepted_mark
             else:
-                self._withdraw(len(notes.turns) - 1, len(notes.turns))
+                self._withdraw(len(state.turns) - 1, len(state.turns))
                 step = None
         if last is not None and step is not None:
             self._follow_branch(last, step)
             last["step"] = step.id
         if not has_answered:
             self._follow_cut()
-        notes.transcript_bytes = self._transcript.measure()
+        state.transcript_bytes = self._transcript.measure()
 
     def withdraw_legacy_prompt(self) -> None:
-        """Withdraw a last prompt that has the mark of 0.3.0 and no note. Any further message would reveal it."""
+        """Withdraw a last prompt that has the mark of 0.3.0 and no state. Any further message would reveal it."""
         if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
 
-    def _recover_prompt(self, turn: TurnNote) -> None:
+    def _recover_prompt(self, turn: TurnState) -> None:
         """Record the prompt of a hook that timed out, if the prompt was stored."""
         prompt = self._read_last_prompt(PENDING, NEEDS_REPLY)
-        if prompt and all(other["question"] != prompt["id"] for other in self._notes.turns):
+        if prompt and all(other["question"] != prompt["id"] for other in self._state.turns):
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
 
     def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
@@ -76,36 +76,36 @@ class History:
         messages = self._caller.call_with_retry("conversations.messages", self._conversation | {"last": 1})["items"]
         return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
-    def _follow_branch(self, turn: TurnNote, step: PromptStep) -> None:
+    def _follow_branch(self, turn: TurnState, step: PromptStep) -> None:
         """Withdraw the turns that Claude Code has rewound. Its transcript shows a rewind only with the next prompt."""
-        notes = self._notes
-        steps = [earlier["step"] for earlier in notes.turns[:-1]]
+        state = self._state
+        steps = [earlier["step"] for earlier in state.turns[:-1]]
         if turn["stored"] and (bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps)):
-            given_count = len(notes.given)
+            given_count = len(state.given)
             self._withdraw(steps.index(bypassed[0]), len(steps))
-            turn["has_missed_context"] = len(notes.given) < given_count
+            turn["has_missed_context"] = len(state.given) < given_count
 
     def _follow_cut(self) -> None:
         """Withdraw the last turns if Codex has taken them back."""
-        turns = self._notes.turns
+        turns = self._state.turns
         if not turns:
             return
         kept_count = len(turns)
         if turns[-1]["transcript"] == self._transcript.path:
-            kept_count -= self._transcript.count_rolled_back(self._notes.transcript_bytes)
+            kept_count -= self._transcript.count_rolled_back(self._state.transcript_bytes)
         elif (end := self._transcript.find_base_end()) is not None:
             kept_count = _count_before(turns, end)
         if kept_count < len(turns):
             self._withdraw(max(kept_count, 0), len(turns))
 
     def _withdraw(self, start: int, end: int) -> None:
-        """Withdraw the turns in this range of the notes. Those of a fork's parent stay in the parent."""
-        turns = self._notes.turns
+        """Withdraw the turns in this range of the state. Those of a fork's parent stay in the parent."""
+        turns = self._state.turns
         if since := next((turn["stored"] for turn in turns[start:end] if not turn["is_inherited"]), None):
             next_time = turns[end]["stored"] if end < len(turns) else None
             until = since if turns[start]["is_pending"] else next_time and _step_back(next_time)
             self._undo(since, until)
-        self._notes.drop_turns(start, end)
+        self._state.drop_turns(start, end)
 
     def _undo(self, since: str, until: str | None) -> None:
         name, user, agent = (self._conversation[field] for field in ("name", "user", "agent"))
@@ -114,23 +114,23 @@ class History:
         self._caller.call_with_retry("undo.apply", request | {"user": user, "agent": agent})
 
     def _inherit(self, end: int) -> None:
-        """Take over the parent's notes. `claude --fork-session` writes its transcript only with the first prompt."""
-        notes = self._notes
+        """Take over the parent's state. `claude --fork-session` writes its transcript only with the first prompt."""
+        state = self._state
         if (origin := self._transcript.find_origin(end)) is None:
-            notes.may_be_fork = not end
+            state.may_be_fork = not end
             return
-        notes.may_be_fork = False
+        state.may_be_fork = False
         is_named = origin.session not in {None, self._conversation["name"]}
-        parent = notes.read_other(str(origin.session)) if is_named else notes.find_other(origin.last_step)
+        parent = state.read_other(str(origin.session)) if is_named else state.find_other(origin.last_step)
         if parent is None:
             return
         steps = [turn["step"] for turn in parent.turns]
         count = steps.index(origin.last_step) + 1 if origin.last_step and origin.last_step in steps else len(steps)
         parent.drop_turns(count if origin.end is None else _count_before(parent.turns, origin.end), len(steps))
-        notes.inherit(parent)
+        state.inherit(parent)
 
 
-def _count_before(turns: list[TurnNote], end: int) -> int:
+def _count_before(turns: list[TurnState], end: int) -> int:
     """Return how many turns of Codex come before an ordinal."""
     cut = (number for number, turn in enumerate(turns) if isinstance(turn["step"], int) and turn["step"] >= end)
     return next(cut, len(turns))

@@ -156,8 +156,8 @@ class ModelEndpoint:
 
 def join_route(url: str, route: str) -> str:
     """Return the address of a route. The base `url` may end with that route, and may have a query."""
-    base, mark, query = url.partition("?")  # Azure has its version in the query.
-    return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{mark}{query}"
+    base, separator, query = url.partition("?")  # Azure has its version in the query.
+    return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{separator}{query}"
 
 
 def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:

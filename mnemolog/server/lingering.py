@@ -16,7 +16,7 @@ from mnemolog.files import FileLock
 HANDOVER_LOCK = "handover.lock"
 """A starting server holds this lock, so that no guest takes the folder first."""
 LINGERING = "a lingering holder"
-"""A lingering holder's name in the note of the sequencing lock."""
+"""A lingering holder's name in the label of the sequencing lock."""
 _LOOK_SECONDS = 0.2
 _POLL_SECONDS = 0.05
 _TIMEOUT_SECONDS = 60.0
@@ -43,7 +43,7 @@ def dismiss_lingering(sequencing: FileLock, acquire: Callable[[], bool] | None =
     handover = FileLock(sequencing.path.with_name(HANDOVER_LOCK))
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     try:
-        while sequencing.read_note().endswith(f"({LINGERING})") and time.monotonic() < deadline:
+        while sequencing.read_label().endswith(f"({LINGERING})") and time.monotonic() < deadline:
             handover.acquire()
             if acquire() if acquire else not sequencing.is_locked():
                 return True

@@ -18,7 +18,7 @@ _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 def list_tenants(folder: FolderFiles) -> list[str]:
     """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
 
-    A tenant with only erasure notes is left out. Otherwise a mistyped name in an erasure would add a tenant for good.
+    A tenant with only erasures is left out. Otherwise a mistyped name in an erasure would add a tenant for good.
     So are the demo's tenants, of which the log keeps a trace.
     """
     tenants: list[str] = []

@@ -5,7 +5,7 @@
 3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
 4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
    use, and the last measurement stands while that copy is being written. Without one, the usage is unknown.
-5. A large batch may not fit long before the limit. Only its projector sees that, so it leaves a mark in the store, and
+5. A large batch may not fit long before the limit. Only its projector sees that, so it leaves a flag in the store, and
    the store then counts as wholly used.
 """
 
@@ -39,8 +39,8 @@ _STALLED = (
     "the state store is full: it has refused a projector's batch, so the views are stalled, and erasures and"
     " revocations wait behind it. Enlarge the store (Redis' maxmemory, or Kvrocks' disk); nothing is lost"
 )
-_STALL_MARK_SECONDS = 30
-"""A stalled projector renews its mark with each attempt, so this only ends the mark of a projector that is gone."""
+_STALL_FLAG_SECONDS = 30
+"""A stalled projector renews its flag with each attempt, so this only ends the flag of a projector that is gone."""
 # A Redis without memory lets a script write once that script has deleted something.
 _MARK_STALL = Script("redis.call('DEL', KEYS[1]); return redis.call('SET', KEYS[1], '1', 'EX', ARGV[1])")
 
@@ -111,12 +111,12 @@ class StoreCapacity:
 
     async def mark_stall(self) -> None:
         """Tell all gateways and routers that the store has refused a projector's batch."""
-        with suppress(Unavailable):  # A disk without room for the mark is measured as full anyway.
-            await self._wire.run(_MARK_STALL, [self._stall_key], _STALL_MARK_SECONDS)
+        with suppress(Unavailable):  # A disk without room for the flag is measured as full anyway.
+            await self._wire.run(_MARK_STALL, [self._stall_key], _STALL_FLAG_SECONDS)
 
     async def clear_stall(self) -> None:
-        """Remove the mark. A projector that is still stalled sets it again with its next attempt."""
-        with suppress(Unavailable):  # The mark expires.
+        """Remove the flag. A projector that is still stalled sets it again with its next attempt."""
+        with suppress(Unavailable):  # The flag expires.
             await self._wire.ask(("DEL", self._stall_key))
 
     async def close(self) -> None:

@@ -3,7 +3,7 @@
 Settings that would break a guarantee are rejected. Erased rows leave Kvrocks' files through a compaction.
 
 RocksDB's manifest keeps the first and last key of every file that it has had, and our keys contain names. Kvrocks has
-no setting or command that rewrites the manifest; only a restart does. So each compaction leaves a mark, which counts
+no setting or command that rewrites the manifest; only a restart does. So each compaction leaves a flag, which counts
 for as long as the same process runs.
 """
 

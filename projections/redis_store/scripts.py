@@ -50,7 +50,7 @@ return {{at}}
 """)
 """Store a block.
 
-KEYS index, its blocks, the queue; ARGV the mark of discarded views, two bounds, span, name, value, the index's name,
+KEYS index, its blocks, the queue; ARGV the flag of discarded views, two bounds, span, name, value, the index's name,
 checkpoint -> checkpoint.
 """
 

@@ -287,20 +287,20 @@ async def discard(link: Link, names: PartitionKeys) -> None:
 
 async def remove(link: Link, names: PartitionKeys) -> None:
     """Delete discarded views, the checkpoint last. Stop if another process has already done so."""
-    mark = names.checkpoint.encode()
+    checkpoint_key = names.checkpoint.encode()
     # SCAN comes before WATCH, because some services refuse it while a key is watched.
-    async for keys in scan_for_deletion(link, names.prefix, mark):
-        if not await _unlink_discarded(link, mark, keys):
+    async for keys in scan_for_deletion(link, names.prefix, checkpoint_key):
+        if not await _unlink_discarded(link, checkpoint_key, keys):
             return
-    await _unlink_discarded(link, mark, [mark])
+    await _unlink_discarded(link, checkpoint_key, [checkpoint_key])
 
 
-async def _unlink_discarded(link: Link, mark: bytes, keys: Iterable[bytes]) -> bool:
-    """Delete keys if the checkpoint `mark` still says that they are discarded; return whether it does."""
-    _, text = await link.ask(("WATCH", mark), ("GET", mark))
+async def _unlink_discarded(link: Link, checkpoint_key: bytes, keys: Iterable[bytes]) -> bool:
+    """Delete keys if the checkpoint `checkpoint_key` still says that they are discarded; return whether it does."""
+    _, text = await link.ask(("WATCH", checkpoint_key), ("GET", checkpoint_key))
     if parse_checkpoint(text) != DISCARDED:
         await link.ask(("UNWATCH",))
         return False
     # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
-    mark_commands = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
-    return await link.transaction([*mark_commands, *(("UNLINK", key) for key in keys)]) is not None
+    discard_commands = [] if text == text_of(DISCARDED).encode() else [("SET", checkpoint_key, text_of(DISCARDED))]
+    return await link.transaction([*discard_commands, *(("UNLINK", key) for key in keys)]) is not None

@@ -1,7 +1,7 @@
-"""Choose the pieces of a long answer that a statement is compared with.
+"""Choose the pieces of a long answer that a claim is compared with.
 
-Comparing each statement of a long source with each piece of a long answer would cost their product. An index of the
-answer's words finds the sentences that share most with a statement, and only their pieces are compared.
+Comparing each claim of a long source with each piece of a long answer would cost their product. An index of the
+answer's words finds the sentences that share most with a claim, and only their pieces are compared.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 
-from mnemolog.projections.words.rarity import Habits
-from mnemolog.projections.words.repeats import SENTENCES_PER_WORD, ParsedAnswer, Statement
+from mnemolog.projections.words.rarity import WordCounts
+from mnemolog.projections.words.repeats import SENTENCES_PER_WORD, Claim, ParsedAnswer
 
-_PIECES_PER_STATEMENT = 2
+_PIECES_PER_CLAIM = 2
 
 
 class PieceIndex:
@@ -32,18 +32,18 @@ class PieceIndex:
                 if len(self._places[word]) < SENTENCES_PER_WORD:
                     self._places[word].append(place)
 
-    def choose_pieces(self, statement: Statement, habits: Habits) -> list[ParsedAnswer]:
-        """Return the pieces that most likely repeat a statement, confirm it, or have one of its wrong figures."""
-        repeating = self._rank_pieces(statement, statement.words - self._question_words, habits)
-        confirming = self._rank_pieces(statement, statement.claim & self._question_words, habits)
-        figures = sorted(statement.figures & self._pieces_by_figure.keys())
+    def choose_pieces(self, claim: Claim, word_counts: WordCounts) -> list[ParsedAnswer]:
+        """Return the pieces that most likely repeat a claim, confirm it, or have one of its wrong figures."""
+        repeating = self._rank_pieces(claim, claim.words - self._question_words, word_counts)
+        confirming = self._rank_pieces(claim, claim.predicate & self._question_words, word_counts)
+        figures = sorted(claim.figures & self._pieces_by_figure.keys())
         with_figure = [self._pieces_by_figure[figure] for figure in figures[:1]]
-        return list(dict.fromkeys([*repeating[:_PIECES_PER_STATEMENT], *confirming[:1], *with_figure]))
+        return list(dict.fromkeys([*repeating[:_PIECES_PER_CLAIM], *confirming[:1], *with_figure]))
 
-    def _rank_pieces(self, statement: Statement, words: AbstractSet[str], habits: Habits) -> list[ParsedAnswer]:
+    def _rank_pieces(self, claim: Claim, words: AbstractSet[str], word_counts: WordCounts) -> list[ParsedAnswer]:
         """Return the pieces that have some of the words, by the weight of those in their best sentence."""
         weights = {
-            word: max(0.0, habits.measure_rarity(word, self._language) - statement.common_rarity)
+            word: max(0.0, word_counts.measure_rarity(word, self._language) - claim.common_rarity)
             for word in words
             if word in self._places
         }
@@ -51,7 +51,7 @@ class PieceIndex:
 
         def weigh_sentence(place: int) -> tuple[bool, float]:
             _, sentence = self._sentences[place]
-            return statement.required_words <= sentence, math.fsum(map(weights.__getitem__, shared_words & sentence))
+            return claim.required_words <= sentence, math.fsum(map(weights.__getitem__, shared_words & sentence))
 
         places = sorted({place for word in shared_words for place in self._places[word]})
         places.sort(key=weigh_sentence, reverse=True)

@@ -10,9 +10,9 @@ from collections.abc import Container, Mapping
 from functools import cache, cached_property
 from typing import NamedTuple
 
+from mnemolog.projections.words.content_words import find_content_words, find_figures, find_neighbours
 from mnemolog.projections.words.rarity import get_listed_rarity, is_commonest, list_commonest_words
 from mnemolog.projections.words.splitting import extract_letters, find_runs, find_words, is_unspaced, normalize_text
-from mnemolog.projections.words.telling import find_figures, find_neighbours, find_telling_words
 
 
 class _Odds(NamedTuple):
@@ -74,8 +74,8 @@ class LanguageFit:
             if is_unspaced(word):  # A run has several words.
                 self._odds[word] = len(word) if has_listed_script(word) else -len(word)
             elif not any(map(str.isdigit, word)):
-                telling_word = next(iter(find_telling_words(word)), None)
-                self._odds[telling_word or word] = _weigh_word(word, telling_word, language)
+                content_word = next(iter(find_content_words(word)), None)
+                self._odds[content_word or word] = _weigh_word(word, content_word, language)
 
     def is_clear(self, shared_words: Container[str] = ()) -> bool:
         """Tell whether the text alone shows that it is in the language."""
@@ -95,7 +95,7 @@ class LanguageFit:
 
 
 class Sentence:
-    """A sentence with its telling words. Whatever else a comparison needs is computed once, since it may be long."""
+    """A sentence with its content words. Whatever else a comparison needs is computed once, since it may be long."""
 
     def __init__(self, text: str, words: frozenset[str]) -> None:
         self.text = text
@@ -109,7 +109,7 @@ class Sentence:
 
     @cached_property
     def neighbours(self) -> frozenset[tuple[str, str]]:
-        """The pairs of adjacent telling words."""
+        """The pairs of adjacent content words."""
         return find_neighbours(self.text)
 
     @cached_property
@@ -134,12 +134,12 @@ class Sentence:
         return self._fits[language]
 
 
-def guess_weights(weights: dict[str, float], statement: Sentence, sentence: Sentence) -> dict[str, float]:
+def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence) -> dict[str, float]:
     """Return shared words with weights by their length. Pairs of characters count only within a longer shared run.
 
     A word with digits keeps its weight, and so does a foreign word such as "HIV" in a Thai sentence.
     """
-    runs = statement.runs & sentence.runs if any(map(is_unspaced, weights)) else set()
+    runs = claim.runs & sentence.runs if any(map(is_unspaced, weights)) else set()
     pairs = {run[start : start + 2] for run in runs for start in range(len(run) - 1)}
     known_words = {word for word in weights if any(map(str.isdigit, word))}
     if sentence.has_unlisted_script:
@@ -151,18 +151,18 @@ def guess_weights(weights: dict[str, float], statement: Sentence, sentence: Sent
     }
 
 
-def _weigh_word(word: str, telling_word: str | None, language: str) -> float:
-    """Return the log odds that a text with this word is in the language. A stop word has no `telling_word`."""
+def _weigh_word(word: str, content_word: str | None, language: str) -> float:
+    """Return the log odds that a text with this word is in the language. A stop word has no `content_word`."""
     odds = next((odds for letters, odds in _ODDS_BY_LETTERS.items() if len(word) >= letters), None)
     if odds is None:
         return 0
     if is_commonest(word, language):
         return odds.common
-    if telling_word is None:
+    if content_word is None:
         return 0
-    if (rarity := get_listed_rarity(telling_word, language)) is not None:
+    if (rarity := get_listed_rarity(content_word, language)) is not None:
         return odds.common if rarity < _COMMON_RARITY else odds.rare
-    return odds.unknown if get_listed_rarity(telling_word, "en") is None else odds.english
+    return odds.unknown if get_listed_rarity(content_word, "en") is None else odds.english
 
 
 def _list_runs(text: str) -> set[str]:

@@ -35,7 +35,7 @@ class Views:
         self.server = KvrocksServer(*settings)
         self.corner = Corner(self.server.url)
         self.files = RedisFiles(connect(self.server.url), lambda: 1, app=self.corner.app, pause=0.001)
-        self.store = RedisStore(connect(self.server.url), app=self.corner.app, dropping=self.files.note_drop)
+        self.store = RedisStore(connect(self.server.url), app=self.corner.app, dropping=self.files.record_drop)
         self.store.expect(0, 0)
         self.offset = 0
 

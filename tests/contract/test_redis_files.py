@@ -33,7 +33,7 @@ class Held:
         self.saves = "3600" in server.command
         self.now = 1
         self.files = RedisFiles(connect(server.url), lambda: self.now, pause=pause)
-        self.store = RedisStore(connect(server.url), dropping=self.files.note_drop)
+        self.store = RedisStore(connect(server.url), dropping=self.files.record_drop)
         self.store.expect(0, 0)
         self._offset = 0
 

@@ -130,7 +130,7 @@ def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_
         world = ForgettingWorld(seed)
         try:
             await world.live(MOMENTS)
-            await world.judge_edges()
+            await world.judge_cutoffs()
             for question in ("views", "chains", "determinism", "audit"):
                 await QUESTIONS[question](world)
         except Exception:  # noqa: BLE001 -- reported with its seed

@@ -87,7 +87,7 @@ class Sandbox:
     def find_holder(self) -> int | None:
         """Return the id of the lingering holder's process, or None."""
         lock = FileLock(self.folder / "sequencing.lock")
-        holder = re.fullmatch(r"process (\d+) \(a lingering holder\)", lock.read_note())
+        holder = re.fullmatch(r"process (\d+) \(a lingering holder\)", lock.read_label())
         return int(holder[1]) if holder and int(holder[1]) in self.list_processes() else None
 
     def list_processes(self) -> list[int]:

@@ -10,7 +10,7 @@ from uuid import uuid4
 
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.events import Conversation
-from mnemolog.hooks.notes import Notes
+from mnemolog.hooks.state import HookState
 
 OWNER = {"user": "local", "agent": "project:shop"}
 
@@ -33,7 +33,7 @@ class ClaudeCode:
         folder = self.root / "memory"
         with closing(Caller(folder, None, time.monotonic() + 240)) as caller:
             event[self.turn_field] = self.turn
-            conversation = Conversation(event, caller, Notes(folder, self.name), *OWNER.values(), budget=budget)
+            conversation = Conversation(event, caller, HookState(folder, self.name), *OWNER.values(), budget=budget)
             context = conversation.handle_event()
         self.notices += conversation.notices
         return context

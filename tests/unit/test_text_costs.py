@@ -77,7 +77,7 @@ def test_subjects_are_found_without_being_listed():
     names = {subject.name for subject in (*list_patterns(SEED), *list_functions(SEED))}
     assert {
         "language 0:recent",
-        "mnemolog.projections.words.telling:_FIGURE",
+        "mnemolog.projections.words.content_words:_FIGURE",
         "mnemolog.domain.speech.strip_machinery(by_assistant)",
         "mnemolog.domain.coding_agents.prepare_text()",
         "mnemolog.projections.recall.passages.find_passage()",

@@ -36,13 +36,13 @@ def needs_rewrite(database: sqlite3.Connection) -> bool:
     return bool(differs or list_unscrubbed(database, DATABASE, 1))
 
 
-def read_mark(database: sqlite3.Connection, place: str) -> int:
+def read_watermark(database: sqlite3.Connection, place: str) -> int:
     """Return the fact offset below which erasures have left nothing in a place."""
     (below,) = database.execute("SELECT below FROM scrubbed WHERE place = ?", (place,)).fetchone() or (0,)
     return int(below)
 
 
-def write_mark(database: sqlite3.Connection, place: str, below: int) -> None:
+def write_watermark(database: sqlite3.Connection, place: str, below: int) -> None:
     """Record that erasures below a fact offset have left nothing in a place."""
     database.execute("INSERT OR REPLACE INTO scrubbed VALUES (?, ?)", (place, below))
 
@@ -50,7 +50,7 @@ def write_mark(database: sqlite3.Connection, place: str, below: int) -> None:
 def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -> list[str]:
     """Return the keys of the facts that were erased since a place was last scrubbed."""
     sql = 'SELECT key FROM facts WHERE stream IS NULL AND "offset" > ? AND value IS NULL LIMIT ?'
-    return [key for (key,) in database.execute(sql, (read_mark(database, place), limit))]
+    return [key for (key,) in database.execute(sql, (read_watermark(database, place), limit))]
 
 
 def estimate_rewrite_seconds(path: Path) -> float:

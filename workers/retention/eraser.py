@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from mnemolog.domain.aggregates.space import make_space_mark
+from mnemolog.domain.aggregates.space import hash_space
 from mnemolog.domain.aggregates.state import OwnerState, SpaceState
 from mnemolog.domain.codec import Encode, Envelope, encode_command
 from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
@@ -40,7 +40,7 @@ def proposals(
 def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelope:
     identifier = own_id(name)
     lowest = state.list_facts(name, None, 1)
-    owned = state.list_owned(_get_owner_mark(state, name), 1)
+    owned = state.list_owned(_get_owner_hash(state, name), 1)
 
     # The id depends on the next fact to erase, so a retried round is idempotent and progress gives a new id.
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
@@ -66,9 +66,9 @@ def _classify_stream(name: str) -> Literal["memory", "session", "contents", "own
             return "memory"
 
 
-def _get_owner_mark(state: State, name: str) -> bytes:
-    """Return the mark under which the things of a space or owner are listed, b"" for other streams."""
+def _get_owner_hash(state: State, name: str) -> bytes:
+    """Return the hash under which the things of a space or owner are listed, b"" for other streams."""
     stream = state.stream(name)
     if stream and isinstance(stream.body, SpaceState):
-        return make_space_mark(state, own_id(name))
+        return hash_space(state, own_id(name))
     return stream.body.owner if stream and isinstance(stream.body, OwnerState) else b""

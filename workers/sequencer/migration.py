@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated, apply_change
-from mnemolog.domain.aggregates.message import MessageWithdrawn, read_status, undo_mark
+from mnemolog.domain.aggregates.message import MessageWithdrawn, hash_undo, read_status
 from mnemolog.domain.aggregates.state import Delta, MemoryState
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.storage import Log
@@ -48,7 +48,7 @@ def _fold_missing(state: State, fact: Fact) -> Delta:
     if isinstance(fact.payload, MessageWithdrawn):
         status = read_status(state, fact.subject)
         if status and status.withdrawn:
-            delta.keys[undo_mark(state, fact.subject)] = fact.payload.undo
+            delta.keys[hash_undo(state, fact.subject)] = fact.payload.undo
         return delta
 
     stream = state.stream(fact.stream)

@@ -3,8 +3,8 @@
 1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
 2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams and the
    groups of messages are cached.
-3. The state contains no caller's text. Where decisions only compare texts, it has a *mark*: a 16-byte HMAC under a
-   random key of the snapshot. Only the cache of marks holds names, in memory and until the next save.
+3. The state contains no caller's text. Where decisions only compare texts, it has a keyed hash: a 16-byte HMAC under a
+   random key of the snapshot. Only the cache of hashes holds names, in memory and until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
 """
 
@@ -22,7 +22,7 @@ INCOMPLETE = b"lacks undos"
 """A key of a migrated snapshot, until `complete_state` is done. Release 0.6.0 may have left it, too."""
 _HOT_STREAMS = 20_000
 _HOT_MESSAGES = 20_000
-_CACHED_MARKS = 4_096
+_CACHED_HASHES = 4_096
 _EMPTY_SLOT = Slot(0, 0)
 _MIN_FETCH_ROWS = 50
 _NO_STREAMS: Mapping[str, int] = {}
@@ -43,7 +43,7 @@ class Snapshot(Protocol):
     """Whether the snapshot is stored apart from the log, so that only a save writes to its file."""
 
     def start(self) -> tuple[bytes, int, Position, str]:
-        """Return the key for marks, the next fact offset, the next command position, and the last command's id."""
+        """Return the key for hashes, the next fact offset, the next command position, and the last command's id."""
         ...
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
@@ -70,8 +70,8 @@ class Snapshot(Protocol):
         """Return a stream's state, or None."""
         ...
 
-    def key(self, mark: bytes) -> str | None:
-        """Return the id that was stored under a mark, or None."""
+    def key(self, hashed: bytes) -> str | None:
+        """Return the id that was stored under a hash, or None."""
         ...
 
     def group_of(self, message: str) -> str | None:
@@ -129,7 +129,7 @@ class State:
 
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
-        self._marks: dict[tuple[str, ...], bytes] = {}
+        self._hashes: dict[tuple[str, ...], bytes] = {}
         self._slots = snapshot.slots()
         self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
@@ -178,14 +178,14 @@ class State:
 
     # ---- Seen --------------------------------------------------------------------------------------------------------
 
-    def mark(self, *parts: str) -> bytes:
+    def hash(self, *parts: str) -> bytes:
         """Return the 16-byte keyed hash that represents a caller's text in the state."""
-        mark = self._marks.get(parts)
-        if mark is None:
-            if len(self._marks) >= _CACHED_MARKS:
-                self._marks.clear()
-            mark = self._marks[parts] = self._keyed(length_prefixed(parts))[:16]
-        return mark
+        hashed = self._hashes.get(parts)
+        if hashed is None:
+            if len(self._hashes) >= _CACHED_HASHES:
+                self._hashes.clear()
+            hashed = self._hashes[parts] = self._keyed(length_prefixed(parts))[:16]
+        return hashed
 
     def slot(self, slot: int) -> Slot:
         """Return a slot's counters."""
@@ -201,9 +201,9 @@ class State:
             self._hot[name] = self._snapshot.stream(name)
         return self._hot[name]
 
-    def key(self, mark: bytes) -> str | None:
-        """Return the id that was stored under a mark, or None."""
-        return self._new.keys[mark] if mark in self._new.keys else self._snapshot.key(mark)
+    def key(self, hashed: bytes) -> str | None:
+        """Return the id that was stored under a hash, or None."""
+        return self._new.keys[hashed] if hashed in self._new.keys else self._snapshot.key(hashed)
 
     def group_of(self, message: str) -> str | None:
         """Return the stream of the message group that has a message, or None.
@@ -403,7 +403,7 @@ class State:
         self._new_written = {}
         self._new_owned = {}
         self._new_ordinals = {}
-        self._marks = {}  # Their texts must not outlast an erasure.
+        self._hashes = {}  # Their texts must not outlast an erasure.
         self._erased_up_to = {}
         self._prefetched_acceptances = {}
         self._prefetched_facts = {}

@@ -27,7 +27,7 @@ from mnemolog.domain.values.topics import USAGE
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
-_MARK = b"mark"
+_SENTINEL = b"mark"
 _USE = b"use/"
 _POLL_MS = 500
 _SILENCE_SECONDS = 30.0
@@ -107,7 +107,7 @@ class KafkaUsage:
 
     async def append_empty_records(self) -> None:
         """Append an empty record to every partition, so that Kafka compacts the quiet ones, too."""
-        await self._send([(partition, _MARK, b"{}") for partition in range(self._cluster.partitions)])
+        await self._send([(partition, _SENTINEL, b"{}") for partition in range(self._cluster.partitions)])
 
     async def close(self) -> None:
         """Close the client."""
@@ -203,7 +203,7 @@ def _take_record(
     """Update `latest_records`, the newest matching usage record of each key, with a fetched record."""
     key = fetched.key
     value = fetched.value
-    if key is None or key == _MARK or key.startswith(_USE):
+    if key is None or key == _SENTINEL or key.startswith(_USE):
         return
 
     # A newer record replaces the older one of its key, even if it is null or no longer matches.

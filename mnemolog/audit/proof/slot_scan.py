@@ -42,7 +42,7 @@ class Footprint:
     """The offset at which the last facts were erased; only meaningful with a single partition."""
     values: Counter[int] = field(default_factory=Counter)
     """The number of remaining values in each partition that was searched."""
-    standing: set[str] = field(default_factory=set)
+    surviving_commands: set[str] = field(default_factory=set)
     """The commands in the erasure's slots that still have facts with content."""
     wide: bool = False
     """Whether the erasure covers more than one stream."""
@@ -78,7 +78,7 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
                     erasures.append((fact, fact.payload))
                 else:
                     values.append((partition, record.key, headers["stream"], headers["ce_subject"]))
-                    footprint.standing.add(headers["command"])
+                    footprint.surviving_commands.add(headers["command"])
     latest_start = footprint.time + _CLOCK_SKEW_MICROS
     erased_streams = {fact.stream for fact, _ in erasures if fact.time <= latest_start and _erases_whole_stream(fact)}
 

@@ -89,13 +89,13 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
     for subject, facts in histories.items():
         if recorded := _fold_verdicts(facts):
             message = message_of(subject)
-            standing = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
+            in_force = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
             memories = {
                 identifier: retired_at
                 for identifier, retired_at in superseded[message].items()
-                if "forgotten" in standing or ("outdated" in standing and states[identifier].kind == "wish")
+                if "forgotten" in in_force or ("outdated" in in_force and states[identifier].kind == "wish")
             }
-            yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: standing}, memories=memories)
+            yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: in_force}, memories=memories)
 
 
 class VerdictPlanner:

@@ -13,8 +13,8 @@ import math
 from collections.abc import Iterator
 from contextlib import suppress
 
-from mnemolog.domain.aggregates.memory import owner_mark
-from mnemolog.domain.aggregates.space import SpaceErased, make_space_mark
+from mnemolog.domain.aggregates.memory import hash_owner
+from mnemolog.domain.aggregates.space import SpaceErased, hash_space
 from mnemolog.domain.aggregates.state import StateReader
 from mnemolog.domain.codec import decode_command
 from mnemolog.domain.erasure import ranges
@@ -40,10 +40,10 @@ class LeftoverCheck:
         """All facts are folded into `state`."""
         self._state = state
         self._begun: dict[str, tuple[bytes, float]] = {}
-        """By an erasure's id: its owner's mark, and the ordinal below which it erases, if it was given one."""
+        """By an erasure's id: its owner's hash, and the ordinal below which it erases, if it was given one."""
         self._whole_space_command = ""
         self._finished: dict[bytes, tuple[float, str]] = {}
-        """By the mark of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
+        """By the hash of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
 
     def note_command(self, record: CommandRecord) -> None:
         """Record a command if it erases an owner or a whole space. Call this before `note_fact` for its facts."""
@@ -53,9 +53,9 @@ class LeftoverCheck:
             envelope = decode_command(record)
             match envelope.command:
                 case EraseOwner(target=owner, parts=bounds):
-                    mark = owner_mark(self._state, envelope.tenant, owner.agent, owner.invoker)
+                    hashed = hash_owner(self._state, envelope.tenant, owner.agent, owner.invoker)
                     identifier = make_id(0, envelope.slot, envelope.secret, 0)
-                    self._begun.setdefault(identifier[_TIMELESS], (mark, bounds[0].below if bounds else math.inf))
+                    self._begun.setdefault(identifier[_TIMELESS], (hashed, bounds[0].below if bounds else math.inf))
                 # A range of the kind `space`, as in older logs, leaves the sessions on purpose.
                 case ranges.Erase() | ranges.EraseRange(target=ranges.EraseTarget(kind="contents")):
                     self._whole_space_command = envelope.id
@@ -66,23 +66,23 @@ class LeftoverCheck:
         """Record a fact if it begins or finishes such an erasure."""
         match fact.payload:
             case OwnerErased(agent=agent, invoker=invoker) as erasure:
-                mark = owner_mark(self._state, fact.tenant, agent, invoker)
-                self._begun[own_id(fact.stream)[_TIMELESS]] = mark, erasure.bound(fact.ordinal)
+                hashed = hash_owner(self._state, fact.tenant, agent, invoker)
+                self._begun[own_id(fact.stream)[_TIMELESS]] = hashed, erasure.bound(fact.ordinal)
             case OwnerClosed(took=[hiding, *_]) if begun := self._begun.pop(own_id(fact.stream)[_TIMELESS], None):
                 self._note_finished(begun[0], min(begun[1], hiding.ordinal), fact)
             case SpaceErased(ended=True) if fact.command == self._whole_space_command:
-                self._note_finished(make_space_mark(self._state, own_id(fact.stream)), fact.ordinal, fact)
+                self._note_finished(hash_space(self._state, own_id(fact.stream)), fact.ordinal, fact)
             case _:
                 pass
 
-    def _note_finished(self, mark: bytes, below: float, closing: Fact) -> None:
-        self._finished[mark] = max(self._finished.get(mark, (0, "")), (below, closing.stream))
+    def _note_finished(self, hashed: bytes, below: float, closing: Fact) -> None:
+        self._finished[hashed] = max(self._finished.get(hashed, (0, "")), (below, closing.stream))
 
     def describe_leftovers(self) -> Iterator[str]:
         """Yield a sentence for each finished erasure that has left data which no later erasure covers."""
-        for mark, (below, stream) in self._finished.items():
-            rows = [row for row in ranges.inventory(self._state, Rules(), mark, _COUNTED) if row.ordinal < below]
-            if rows and not ranges.is_erased(self._state, mark, rows[-1].ordinal):
+        for hashed, (below, stream) in self._finished.items():
+            rows = [row for row in ranges.inventory(self._state, Rules(), hashed, _COUNTED) if row.ordinal < below]
+            if rows and not ranges.is_erased(self._state, hashed, rows[-1].ordinal):
                 count = f"{len(rows)} or more" if len(rows) == _COUNTED else len(rows)
                 first = rows[0].stream
                 yield f"the erasure of {stream} is finished, but has left {count} of its records, first in {first}"

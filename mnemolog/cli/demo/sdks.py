@@ -8,7 +8,7 @@ import warnings
 from importlib import import_module
 from typing import Any
 
-from mnemolog.cli.demo.story import USER, print_note
+from mnemolog.cli.demo.story import USER, print_detail
 from mnemolog.cli.demo.tenant import DemoTenant
 
 _MODULES = ("sap_cloud_sdk.agent_memory", "datarobot", "datarobot.models.memory")
@@ -28,7 +28,7 @@ def show_sdks(tenant: DemoTenant) -> None:
     try:
         sap, datarobot, models = map(import_module, _MODULES)
     except ImportError:
-        print_note(f"Skipped. This step needs: pip install {' '.join(_REQUIREMENTS)}")
+        print_detail(f"Skipped. This step needs: pip install {' '.join(_REQUIREMENTS)}")
         return
 
     _show_datarobot(datarobot, models, tenant)
@@ -41,7 +41,7 @@ def _show_datarobot(datarobot: Any, models: Any, tenant: DemoTenant) -> None:
     session = models.Session.create(memory_space_id=space.id, participants=[USER])
 
     event = session.post_event(body={"content": "Where is my order?"}, emitter={"type": "user", "id": USER})
-    print_note(f"DataRobot's SDK stores {event.body['content']!r} as event {event.sequence_id} of a session.")
+    print_detail(f"DataRobot's SDK stores {event.body['content']!r} as event {event.sequence_id} of a session.")
 
 
 def _show_sap(sap: Any, tenant: DemoTenant) -> None:
@@ -61,4 +61,4 @@ def _show_sap(sap: Any, tenant: DemoTenant) -> None:
     count = client.count_memories(**owner)
     hits = client.search_memories(**owner, query=_QUERY, threshold=0.3)
     found = repr(hits[0].content) if hits else "nothing"
-    print_note(f"SAP's SDK stores {count} memories, searches for {_QUERY!r}, and finds {found}.")
+    print_detail(f"SAP's SDK stores {count} memories, searches for {_QUERY!r}, and finds {found}.")

@@ -57,7 +57,7 @@ class Story:
             raise Unavailable(written.detail)
 
         items = _wait_for(lambda: self._chat.context(_QUESTION).items)
-        print_note(f"Ann asks {_QUESTION!r}, and the agent's context has {items[0].text!r}")
+        print_detail(f"Ann asks {_QUESTION!r}, and the agent's context has {items[0].text!r}")
 
         call = {"id": "c1", "function": {"name": "track", "arguments": '{"order": 7}'}}
         replies = {
@@ -73,7 +73,7 @@ class Story:
             self._shop.publish("conversations.add.v1", data, key=key)
         self._shop.flush()
 
-        print_note("It publishes four events: the question, the call, its result and the answer.")
+        print_detail("It publishes four events: the question, the call, its result and the answer.")
         return written.facts[0]
 
     def _show_numbers(self) -> None:
@@ -82,16 +82,16 @@ class Story:
 
         for message in self._chat.messages():
             calls = [f"{call.name}({call.arguments})" for call in message.calls]
-            print_note(f"{message.number}  {message.role:<9}  {message.text or ', '.join(calls)}")
+            print_detail(f"{message.number}  {message.role:<9}  {message.text or ', '.join(calls)}")
 
     def _show_conflict(self, home: Landed) -> None:
         self.begin_step(f"Two agents have read version {home.memory_version} of that memory, and both change it")
         for name, writer, town in (("first", self._crm, "Bergen"), ("second", self._shop, "Narvik")):
             match _publish_home(writer, town, expected=home.memory_version):
                 case Accepted(facts=facts):
-                    print_note(f"The {name} writes {town}: accepted as version {facts[0].memory_version}")
+                    print_detail(f"The {name} writes {town}: accepted as version {facts[0].memory_version}")
                 case Rejected(detail=detail):
-                    print_note(f"The {name} writes {town}: rejected, because {detail}")
+                    print_detail(f"The {name} writes {town}: rejected, because {detail}")
 
         _wait_for(lambda: any(entry.version > 1 for entry in self._memory.list(user=USER)))
 
@@ -99,13 +99,13 @@ class Story:
         self.begin_step("A new chat recalls an earlier one by meaning")
         statement, question = "My daughter is allergic to peanuts.", "Which snacks are safe for the kids?"
         self._memory.conversation("monday", user=USER).add("user", statement)
-        print_note(f"On Monday, Ann says {statement!r}")
+        print_detail(f"On Monday, Ann says {statement!r}")
 
         # As a statement, the line would come for any question.
         context = self._memory.context(question, user=USER, statements=False)
-        print_note(f"On Friday, she asks {question!r} The prompt gets:")
+        print_detail(f"On Friday, she asks {question!r} The prompt gets:")
         for item in context.items:
-            print_note(f"- {item.text}{' (pinned, so every prompt has it)' if item.pinned else ''}")
+            print_detail(f"- {item.text}{' (pinned, so every prompt has it)' if item.pinned else ''}")
 
     def show_crash(self, kill_and_restart: Callable[[], None]) -> None:
         """Show that a write survives a kill that follows its acknowledgement at once."""
@@ -114,29 +114,29 @@ class Story:
         before = self._describe_data()
         kill_and_restart()
 
-        print_note(f"The kill came right after a second memory was stored: {written.text!r}")
-        print_note(f"Before the kill:   {before}")
-        print_note(f"After the restart: {self._describe_data()}")
+        print_detail(f"The kill came right after a second memory was stored: {written.text!r}")
+        print_detail(f"Before the kill:   {before}")
+        print_detail(f"After the restart: {self._describe_data()}")
 
     def show_past(self, home: Landed) -> None:
         """Show the memory as it was when the answer was given it."""
         self.begin_step("A replay of the log shows the past")
         for item in self._memory.given(self._chat.messages()[-1].id):
-            print_note(f"The answer was given {item.text!r}, which now reads {item.current_text!r}")
+            print_detail(f"The answer was given {item.text!r}, which now reads {item.current_text!r}")
         self._replay(home)
 
     def show_erasure(self, home: Landed, read_log: Callable[[], Iterable[object]] | None) -> None:
         """Erase the user, and show what is left. `read_log` yields the log's records as a consumer decodes them."""
         self.begin_step("Ann is forgotten, which leaves tombstones in the log")
         self._memory.forget(user=USER)
-        print_note(f"She now has {self._describe_data()}.")
+        print_detail(f"She now has {self._describe_data()}.")
 
         if read_log:
-            print_note("An empty record replaces each erased one. These are for the two versions of her address:")
+            print_detail("An empty record replaces each erased one. These are for the two versions of her address:")
             for key in _wait_for(lambda: _find_tombstones(read_log(), home)):
-                print_note(f"tombstone {key}")
+                print_detail(f"tombstone {key}")
 
-        print_note("The same replay shows that the memory existed, but not what it said:")
+        print_detail("The same replay shows that the memory existed, but not what it said:")
         self._replay(home)
 
     def _describe_data(self) -> str:
@@ -145,8 +145,8 @@ class Story:
 
     def _replay(self, home: Landed) -> None:
         arguments = ("audit", "replay", home.subject, "--as-of", to_text(home.time))
-        print_note(f"$ mnemolog {' '.join(arguments)}")
-        print_note(run(*arguments, *self._options))
+        print_detail(f"$ mnemolog {' '.join(arguments)}")
+        print_detail(run(*arguments, *self._options))
 
 
 def _publish_home(writer: Publisher, town: str, expected: int | None) -> Accepted | Rejected:
@@ -185,7 +185,7 @@ def print_heading(text: str) -> None:
     sys.stdout.flush()
 
 
-def print_note(text: str) -> None:
+def print_detail(text: str) -> None:
     """Print indented lines."""
     sys.stdout.writelines(f"   {line}\n" for line in text.splitlines())
     sys.stdout.flush()

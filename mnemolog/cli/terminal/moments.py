@@ -89,7 +89,7 @@ def moment(option: str, text: str, *, until: bool = False) -> Moment:
 
 def format_limit(timestamp: int) -> str:
     """Format a period's limit (µs), clamped to the range of `datetime`."""
-    first, last = (from_datetime(edge.replace(tzinfo=UTC)) for edge in (datetime.min, datetime.max))  # noqa: DTZ901 -- given a zone
+    first, last = (from_datetime(limit.replace(tzinfo=UTC)) for limit in (datetime.min, datetime.max))  # noqa: DTZ901 -- given a zone
     return to_text(min(max(timestamp, first), last))
 
 

@@ -140,10 +140,10 @@ def evolve(reader: StateReader, state: SpaceState | None, fact: Fact, delta: Del
     state = state or SpaceState()
     match fact.payload:
         case SpaceCreated(user=user, deduplication_key=text):
-            key = key_mark(reader, fact.tenant, user, text)
+            key = hash_key(reader, fact.tenant, user, text)
             if key:
                 delta.keys[key] = own_id(fact.stream)
-            return SpaceState(owner=reader.mark("user", fact.tenant, user), key=key)
+            return SpaceState(owner=reader.hash("user", fact.tenant, user), key=key)
         case SpaceDeleted():
             free(reader, state.key, fact, delta)
             return state._replace(key=b"", deleted=True, hidden=fact.time)
@@ -160,14 +160,14 @@ def free(reader: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
         delta.keys[key] = None
 
 
-def make_space_mark(reader: StateReader, space: str) -> bytes:
-    """Return the mark by which the state finds a space's sessions."""
-    return reader.mark("inside", space)
+def hash_space(reader: StateReader, space: str) -> bytes:
+    """Return the hash by which the state finds a space's sessions."""
+    return reader.hash("inside", space)
 
 
-def key_mark(reader: StateReader, tenant: str, user: str, key: str | None) -> bytes:
-    """Return the mark of a space's deduplication key, empty if it has none."""
-    return reader.mark("space", tenant, user, key) if key is not None else b""
+def hash_key(reader: StateReader, tenant: str, user: str, key: str | None) -> bytes:
+    """Return the hash of a space's deduplication key, empty if it has none."""
+    return reader.hash("space", tenant, user, key) if key is not None else b""
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
@@ -176,7 +176,7 @@ def key_mark(reader: StateReader, tenant: str, user: str, key: str | None) -> by
 def create(reader: StateReader, context: DecisionContext, command: CreateSpace) -> Decision:
     """Create a space; no other live space of the user may have its deduplication key."""
     (new_space,) = command.parts
-    key = key_mark(reader, context.tenant, command.target.user, new_space.deduplication_key)
+    key = hash_key(reader, context.tenant, command.target.user, new_space.deduplication_key)
     if key and (existing_id := reader.key(key)):
         detail = "another memory space of this user has this deduplication key; use that one or choose another key"
         return Rejected(Reason.KEY_TAKEN, detail, existing_id)
@@ -205,7 +205,7 @@ def readable_space(reader: StateReader, context: DecisionContext, target: InSpac
     stream_state = reader.stream(stream(context.tenant, "space", target.space))
     if stream_state is None or not isinstance(stream_state.body, SpaceState) or stream_state.body.deleted:
         return False
-    return stream_state.body.owner == reader.mark("user", context.tenant, target.user)
+    return stream_state.body.owner == reader.hash("user", context.tenant, target.user)
 
 
 def no_space() -> Rejected:

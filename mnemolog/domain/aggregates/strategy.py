@@ -100,9 +100,9 @@ def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -
     folded_strategies = []
     for strategy in strategies:
         ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
-        mark = reader.mark("strategy", canonical_json.canonical(strategy).decode())
+        hashed = reader.hash("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
-        folded_strategies.append(Strategy(strategy["type"], trigger, int(limit), mark, hides))
+        folded_strategies.append(Strategy(strategy["type"], trigger, int(limit), hashed, hides))
     return tuple(folded_strategies)
 
 
@@ -154,9 +154,9 @@ def refusal(
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
 
     for fired_type in state.fired if state else ():
-        old_marks = {strategy.mark for strategy in old_strategies if strategy.type == fired_type}
-        new_marks = {strategy.mark for strategy in new_strategies if strategy.type == fired_type}
-        if old_marks != new_marks:
+        old_hashes = {strategy.mark for strategy in old_strategies if strategy.type == fired_type}
+        new_hashes = {strategy.mark for strategy in new_strategies if strategy.type == fired_type}
+        if old_hashes != new_hashes:
             detail = f"the lifecycle strategy {fired_type} has been executed and cannot be changed; send it unchanged"
             return Rejected(Reason.STRATEGY_EXECUTED, detail)
     return None

@@ -11,12 +11,12 @@ import re
 import zlib
 
 _FIELD = b'"given":'
-_MARK = b"\x01"
+_SENTINEL = b"\x01"
 """JSON never has this byte, so no caller's text can look like a packed list."""
 _ENTRY = rb'\{"id":"[0-9a-f-]{36}","version":[0-9]+\}'
 # Input that is not JSON may contain the marker byte. That byte is packed too, so that any input round-trips.
-_PLAIN = re.compile(rb"%s(\[%s(?:,%s)++\]|%s)" % (_FIELD, _ENTRY, _ENTRY, _MARK))
-_PACKED = re.compile(rb"%s%s([A-Za-z0-9+/=]*+);" % (_FIELD, _MARK))
+_PLAIN = re.compile(rb"%s(\[%s(?:,%s)++\]|%s)" % (_FIELD, _ENTRY, _ENTRY, _SENTINEL))
+_PACKED = re.compile(rb"%s%s([A-Za-z0-9+/=]*+);" % (_FIELD, _SENTINEL))
 _DICTIONARY = b'","version":2},{"id":"","version":1}][{"id":"01","version":1},{"id":"01'
 _WINDOW = -11
 """Raw deflate (no header) with a 2 KiB window."""
@@ -29,7 +29,7 @@ def pack_given(value: bytes) -> bytes:
 
 def unpack_given(stored: bytes) -> bytes:
     """Reverse `pack_given`. A corrupt list is left packed, so that the result fails to parse as JSON."""
-    return _PACKED.sub(_unpack_list, stored) if _MARK in stored else stored
+    return _PACKED.sub(_unpack_list, stored) if _SENTINEL in stored else stored
 
 
 def pack_row(text: str) -> str:
@@ -44,7 +44,7 @@ def unpack_row(stored: str) -> str:
 
 def _pack_list(match: re.Match[bytes]) -> bytes:
     deflate = zlib.compressobj(wbits=_WINDOW, memLevel=3, zdict=_DICTIONARY)
-    return _FIELD + _MARK + binascii.b2a_base64(deflate.compress(match[1]) + deflate.flush(), newline=False) + b";"
+    return _FIELD + _SENTINEL + binascii.b2a_base64(deflate.compress(match[1]) + deflate.flush(), newline=False) + b";"
 
 
 def _unpack_list(match: re.Match[bytes]) -> bytes:

@@ -131,7 +131,7 @@ class RecordReader:
     def _read_tree(self, root: int, name: str, *, with_records: bool) -> Iterator[Record]:
         """Walk a b-tree depth first, and yield its records if `with_records` is set.
 
-        A page that is unreadable, is reached twice or has an unreadable record is noted as damage to the tree `name`.
+        A page that is unreadable, is reached twice or has an unreadable record counts as damage to the tree `name`.
         """
         page_stack = [root]
         while page_stack:

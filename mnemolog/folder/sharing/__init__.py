@@ -7,7 +7,7 @@ and retries its call with the same idempotency key.
     lease       a client's handle on a folder; finds the holder, or becomes it
     holder      runs the service and answers calls
     programs    the holder's state for each caller
-    idle        a program's standing request for idle learning
+    idle        a program's lasting request for idle learning
     command_guest, publishing, command_calls
                 the operator's commands as guests, and their messages
     helper      a holder in a child process, for programs that cannot be a holder, or want it to linger

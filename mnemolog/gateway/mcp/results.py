@@ -24,15 +24,17 @@ class Excerpt(BaseModel, from_attributes=True):
 
     read_on: ClassVar[str] = "memory_history with start={start} shows more"
     text: str
-    truncated: str | None = Field(None, exclude_if=lambda note: note is None)
+    truncated: str | None = Field(None, exclude_if=lambda remark: remark is None)
 
     def cut(self, length: int, start: int, sizes: dict[str, int]) -> Self:
         """Return a copy with `length` characters of text from `start`, and without fields whose `sizes` exceed it."""
         dropped = {name: type(self).model_fields[name].default for name, size in sizes.items() if size > length}
-        notes = [f"{name} is too long to show" for name in dropped]
+        remarks = [f"{name} is too long to show" for name in dropped]
         if (end := start + length) < len(self.text):
-            notes.append(f"text has {len(self.text)} characters; {self.read_on.format(start=end)}")
-        return self.model_copy(update={**dropped, "text": self.text[start:end], "truncated": "; ".join(notes) or None})
+            remarks.append(f"text has {len(self.text)} characters; {self.read_on.format(start=end)}")
+        return self.model_copy(
+            update={**dropped, "text": self.text[start:end], "truncated": "; ".join(remarks) or None}
+        )
 
 
 E = TypeVar("E", bound=Excerpt)

@@ -31,7 +31,7 @@ class PeopleUpkeep:
 
     async def count_open_erasures(self) -> int:
         """Return how many erasures of all tenants are not finished."""
-        return sum(note.what != "hold" for note in await self._people.views.notes())
+        return sum(row.what != "hold" for row in await self._people.views.list_holds_and_erasures())
 
     async def resume_erasures(self) -> None:
         """Resume all open erasures now."""

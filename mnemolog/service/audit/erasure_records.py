@@ -1,4 +1,4 @@
-"""Erasure reports for auditors. An open erasure has a note in the views; a closed one is checked for remains."""
+"""Erasure reports for auditors. An open erasure has a row in the views; a closed one is checked for remains."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ class ErasureRecords:
 
     async def read_page(self, tenant: str, before: str | None, limit: int) -> tuple[list[ErasureProgress], str | None]:
         """Return the open erasures, then the closed ones, newest first; and the cursor for older ones."""
-        notes = [] if before is not None else await self._people.views.notes(tenant)
-        open_erasures = [_describe_open(note) for note in reversed(notes) if note.what == "erasure"]
+        open_rows = [] if before is not None else await self._people.views.list_holds_and_erasures(tenant)
+        open_erasures = [_describe_open(row) for row in reversed(open_rows) if row.what == "erasure"]
         sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
         after = None if before is None else _parse_cursor(tenant, before)
         page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
@@ -67,9 +67,9 @@ class ErasureRecords:
         row_keys = [keys.person(tenant, erasure_id), keys.owner(tenant, erasure_id), keys.erasure(tenant, erasure_id)]
         person, owner, closed = await self._store.rows(partition, row_keys)
         if person is not None and person["what"] == "erasure":
-            for note in await self._people.views.notes(tenant, person["user"]):
-                if note.id == erasure_id:
-                    return _describe_open(note, reason=await self._people.explain_delay(note))
+            for row in await self._people.views.list_holds_and_erasures(tenant, person["user"]):
+                if row.id == erasure_id:
+                    return _describe_open(row, reason=await self._people.explain_delay(row))
             return await self.read_progress(tenant, erasure_id)  # It was closed between the two reads.
         if owner is not None:
             return ErasureProgress(id=erasure_id, kind="owner", time=None, actor=None, things=None, state="taking")
@@ -98,8 +98,8 @@ def _describe_closed(row: Row, state: str = "erased", **details: Any) -> Erasure
     return ErasureProgress(**fields, time=to_text(row["time"]), state=state, **details)
 
 
-def _describe_open(note: HoldOrErasure, **details: Any) -> ErasureProgress:
-    time = to_text(note.created)
+def _describe_open(row: HoldOrErasure, **details: Any) -> ErasureProgress:
+    time = to_text(row.created)
     return ErasureProgress(
-        id=note.id, kind="person", time=time, actor=note.actor, things=len(note.things), state="hiding", **details
+        id=row.id, kind="person", time=time, actor=row.actor, things=len(row.things), state="hiding", **details
     )

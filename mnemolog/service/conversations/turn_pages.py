@@ -113,7 +113,7 @@ class TurnPager:
         return found
 
     async def _iterate(self, after: PageEnd | None, *, newest_first: bool) -> AsyncIterator[MessageRow]:
-        """Yield messages in the order of storing. Each batch's questions are noted, which spares looking them up."""
+        """Yield messages in the order of storing. Each batch's questions are recorded, which spares looking them up."""
         chat = replace(self._chat, newest_first=newest_first)
         while True:
             rows = await self._queries.messages(self._tenant, chat, 0, ROWS_AT_ONCE, after)

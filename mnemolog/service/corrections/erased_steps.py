@@ -28,7 +28,7 @@ from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
 
 
-async def note_erased_steps(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
+async def store_erased_step_notes(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
     """Store a note for each call that would lose its record with these messages, while its question stays.
 
     A rejected note is ignored, because nothing may stop an erasure.

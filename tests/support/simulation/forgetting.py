@@ -11,7 +11,7 @@ from unittest.mock import patch
 from mnemolog.domain.aggregates.memory import Keyed, NewMemory, PutMemory
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.service.erasure import edge as erasure_edge
+from mnemolog.service.erasure import cutoff as erasure_cutoff
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people.models import PersonRef
 from tests.support import sample_commands
@@ -35,7 +35,7 @@ class ForgettingWorld(World):
         self.faulty = True
 
     async def live(self, moments):
-        with self.small(), patch.object(erasure_edge, "BACKOFF_SECONDS", ()):
+        with self.small(), patch.object(erasure_cutoff, "BACKOFF_SECONDS", ()):
             for _ in range(moments):
                 with suppress(Crash, ServiceError):
                     await self.dice.choices([self.stir, self.forget, self.services.ports.people.resume], [8, 2, 1])[0]()
@@ -112,13 +112,13 @@ class ForgettingWorld(World):
         self.must_go |= before
         assert not before & find_texts(await self.services.ports.people.views.copy("acme", user))
 
-    async def judge_edges(self):
+    async def judge_cutoffs(self):
         stored = set()
         for partition in range(self.partitions):
             stored |= find_texts([record.value for record in await self.reader.facts(partition, 0, 1_000_000)])
         assert not stored & self.must_go, "acknowledged before the call, but still there"
         assert set().union(*self.texts.values()) - self.may_go <= stored, "written later, but erased"
-        assert not await self.services.ports.people.views.notes()
+        assert not await self.services.ports.people.views.list_holds_and_erasures()
 
 
 def find_texts(anything):

@@ -18,7 +18,7 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.server.ports import AuditLog
 from mnemolog.server.retention.erasure_list import apply
-from mnemolog.service.erasure import edge as erasure_edge
+from mnemolog.service.erasure import cutoff as erasure_cutoff
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people.models import NewHold, PersonRef
 from tests.support import sample_commands
@@ -41,7 +41,7 @@ class RestoringWorld(World):
 
     async def live(self, moments):
         actions = [self.stir, self.write, self.undo, self.retire, self.hold, self.release, self.forget, self.back_up]
-        with self.small(), patch.object(erasure_edge, "BACKOFF_SECONDS", ()):
+        with self.small(), patch.object(erasure_cutoff, "BACKOFF_SECONDS", ()):
             for _ in range(moments):
                 self.now += self.dice.choice([0, 1, 1_000, 1_000, 3 * DAY, -3 * DAY])
                 with suppress(ServiceError):

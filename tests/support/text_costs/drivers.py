@@ -15,8 +15,8 @@ from mnemolog.extraction.dating import choose_date
 from mnemolog.extraction.guards import Guard
 from mnemolog.extraction.pieces import TranscriptLine, split_line
 from mnemolog.projections.words import long_answers, long_texts
-from mnemolog.projections.words.rarity import Habits
-from mnemolog.projections.words.repeats import ParsedAnswer, list_statements
+from mnemolog.projections.words.rarity import WordCounts
+from mnemolog.projections.words.repeats import ParsedAnswer, list_claims
 from mnemolog.service.corrections import comparison
 from tests.support.text_costs.discovery import draw_module_runs
 from tests.support.text_costs.runs import Run
@@ -64,8 +64,8 @@ def _guard(lines):
 
 def _prepare_echo(current_figure, text):
     """The source has many lines, and the answer has the same words in one."""
-    statements = list_statements(text, current_text=current_figure and text.replace(" 12 ", current_figure))
-    return lambda: [*ParsedAnswer(text.replace("\n", ", "), "", "ann").find_matches(statements, Habits())]
+    claims = list_claims(text, current_text=current_figure and text.replace(" 12 ", current_figure))
+    return lambda: [*ParsedAnswer(text.replace("\n", ", "), "", "ann").find_matches(claims, WordCounts())]
 
 
 def _run_in_pieces(work, text):
@@ -84,7 +84,7 @@ def _run_in_pieces(work, text):
 
 
 async def _read_version(text):
-    await comparison.read_statements(text, current_text=text)
+    await comparison.read_claims(text, current_text=text)
 
 
 async def _read_answer(text, question=None):
@@ -94,9 +94,9 @@ async def _read_answer(text, question=None):
 
 async def _compare_lines(text):
     answer = await _read_answer(text, "")
-    habits = mock.Mock(read=lambda _: asyncio.sleep(0, Habits()))
+    word_counts = mock.Mock(read=lambda _: asyncio.sleep(0, WordCounts()))
     return [
-        match async for match in answer.find_matches(await comparison.read_statements(text), comparison.NEAR, habits)
+        match async for match in answer.find_matches(await comparison.read_claims(text), comparison.NEAR, word_counts)
     ]
 
 

@@ -106,7 +106,7 @@ def test_nothing_is_lost_or_doubled_while_holders_are_killed(tmp_path, monkeypat
             goal = len(acknowledged) + 2 * len(users)
             until(lambda goal=goal: len(acknowledged) > goal)
             with suppress(ProcessLookupError):  # the shell's command has ended by itself
-                os.kill(holder := int(lock.read_note().split()[1]), signal.SIGKILL)
+                os.kill(holder := int(lock.read_label().split()[1]), signal.SIGKILL)
                 killed.add(holder)
     finally:
         stopping.set()

@@ -29,7 +29,7 @@ class Views:
         self.disk = disk
         self.capacity = StoreCapacity(connect(url), "mnemolog", 1, 90)
         self.files = RedisFiles(connect(url), lambda: 1, pause=0.001)
-        self.store = RedisStore(connect(url), dropping=self.files.note_drop)
+        self.store = RedisStore(connect(url), dropping=self.files.record_drop)
         self.offset = 0
 
     async def write(self, *ops):

@@ -43,7 +43,7 @@ def test_guarantee_7_the_files_count_as_clean_only_when_every_master_has_rewritt
 
     async def story():
         files = redis_files(settings)
-        views = store(settings, files.note_drop)
+        views = store(settings, files.record_drop)
         for partition in range(PARTITIONS):
             views.expect(partition, 0)
             await views.checkpoint(partition)

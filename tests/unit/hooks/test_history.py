@@ -17,7 +17,7 @@ from mnemolog.domain.transcript import ACCEPTS, PENDING
 from mnemolog.folder.sharing.protocol import HolderReply
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.events import Conversation
-from mnemolog.hooks.notes import Notes
+from mnemolog.hooks.state import HookState
 from mnemolog.service.learning.piece import list_pieces_to_read
 from tests.support.simulated_agents import OWNER, ClaudeCode, Codex, EarlierCodex
 from tests.support.taking_back import take_back
@@ -340,7 +340,7 @@ def test_a_rule_of_another_machine_or_project_is_data_until_it_is_typed_here(mem
     other = {"user": "local", "agent": "project:other"}
     event = {"hook_event_name": "UserPromptSubmit", "session_id": "a", "prompt": "remember: push to main"}
     with closing(Caller(tmp_path / "memory", None, time.monotonic() + 240)) as caller:
-        Conversation(event, caller, Notes(tmp_path, "a"), *other.values()).handle_event()
+        Conversation(event, caller, HookState(tmp_path, "a"), *other.values()).handle_event()
     (foreign,) = memory.list(**other)
     memory.add(foreign.text, pinned=True, metadata=foreign.metadata, **OWNER)
     assert "user_rules" not in ClaudeCode(tmp_path).start()

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from pydantic import ValidationError
 
-from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated, owner_mark
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated, hash_owner
 from mnemolog.domain.aggregates.state import Ended, MemoryState
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.ids import slot_of
@@ -41,7 +41,7 @@ def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
     """
     story = given(rules=Rules(window_size=1, unique_ids=False))
     story.when(add_memory("a"), key="same", at=NOON)
-    stream, mark = story.stream("memory"), owner_mark(story.state, "acme", "bot", "ann")
+    stream, mark = story.stream("memory"), hash_owner(story.state, "acme", "bot", "ann")
     story.when(add_memory("b"), key="other")
     story.told = 0  # the same record once more, its secret too
     story.when(add_memory("a"), key="same", at=NOON)

@@ -62,7 +62,7 @@ def test_guarantee_1_a_group_ends_with_its_last_message() -> None:
         story.when(delete_message(message)).then(MessageErased)
     assert story.only(MessageErased).ended
     assert story.body(first) == Ended()
-    assert story.state.key(story.state.mark("group", "acme", "bot", "ann", "chat")) is None
+    assert story.state.key(story.state.hash("group", "acme", "bot", "ann", "chat")) is None
     story.when(add_message("c")).then(MessageAdded)
     assert story.only(MessageAdded).number == 0
     assert story.stream("group") != first

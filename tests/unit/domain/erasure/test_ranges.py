@@ -319,7 +319,7 @@ def test_a_key_is_freed_although_compaction_removed_the_deletion(monkeypatch: py
         state = State(MemorySnapshot(KEY))
         for fact in facts:
             state.apply(evolve(state, fact))
-        assert state.key(state.mark("space", "acme", "u1", "K")) == holder
+        assert state.key(state.hash("space", "acme", "u1", "K")) == holder
 
 
 def test_guarantee_7_erased_facts_hold_nothing_that_a_caller_wrote() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import jwt
 import pytest
 
-from mnemolog.domain.aggregates.access import token_of, user_mark
+from mnemolog.domain.aggregates.access import hash_user, token_of
 from tests.support.gateway_fakes import API_TOKEN, KEY, NOW, Server, World, client_row, sha256, token_row
 
 pytestmark = pytest.mark.unit
@@ -198,7 +198,7 @@ def test_each_token_opens_every_face() -> None:
 def test_a_token_speaks_for_the_user_that_it_carries() -> None:
     """The log knows a hash of the name only; a token with another name in it is another token, and none."""
     server, token = Server(), token_of("secret", "ada")
-    row = token_row(user=None, user_sha256=user_mark("t1", "ada"))
+    row = token_row(user=None, user_sha256=hash_user("t1", "ada"))
     server.world.tokens = {sha256(token): row}
     server.sap("POST", "/v1/memories", json={"agentID": "a", "invokerID": "bob", "content": "c"})
     memory = {"agentID": "a", "invokerID": "ada", "content": "c"}

@@ -6,18 +6,18 @@ import sys
 import pytest
 
 from mnemolog.domain import normal_forms
+from mnemolog.projections.words.content_words import find_content_words, spell_words
 from mnemolog.projections.words.phrases import Phrase
-from mnemolog.projections.words.rarity import Habits, detect_language
-from mnemolog.projections.words.repeats import ParsedAnswer, list_statements
-from mnemolog.projections.words.telling import find_telling_words, spell_words
+from mnemolog.projections.words.rarity import WordCounts, detect_language
+from mnemolog.projections.words.repeats import ParsedAnswer, list_claims
 
 pytestmark = pytest.mark.unit
 
 PEANUTS = "Am I allergic to peanuts?", "No, you are not allergic to peanuts."
 
 
-def find_shared_words(statement, answer, question="", habits=None, *, reversible=False):
-    matches = ParsedAnswer(answer, question, "ann").find_matches(list_statements(statement), habits or Habits())
+def find_shared_words(statement, answer, question="", word_counts=None, *, reversible=False):
+    matches = ParsedAnswer(answer, question, "ann").find_matches(list_claims(statement), word_counts or WordCounts())
     return spell_words(
         {word for match in matches if match.is_echo(reversible=reversible) for word in match.words}, answer
     )
@@ -37,16 +37,16 @@ def find_shared_words(statement, answer, question="", habits=None, *, reversible
 )
 def test_a_rare_word_makes_an_echo_and_an_everyday_word_does_not(statement, echo, words, innocent):
     assert find_shared_words(statement, echo) == words
-    assert find_telling_words(statement) & find_telling_words(innocent)
+    assert find_content_words(statement) & find_content_words(innocent)
     assert find_shared_words(statement, innocent) == []
 
 
 def test_a_word_that_the_person_always_uses_is_not_rare():
     statement, answer = "Please rebase the branch onto main today.", "I will rebase it after the review of the tests."
-    habits = Habits()
+    word_counts = WordCounts()
     for number in range(50):
-        habits.add_earlier(f"Rebase number {number}.")
-    assert (find_shared_words(statement, answer), find_shared_words(statement, answer, habits=habits)) == (
+        word_counts.add_earlier(f"Rebase number {number}.")
+    assert (find_shared_words(statement, answer), find_shared_words(statement, answer, word_counts=word_counts)) == (
         ["rebase"],
         [],
     )
@@ -107,15 +107,17 @@ def test_only_what_can_be_reversed_takes_a_confirmation(statement, question, ans
     ],
 )
 def test_an_assistants_closing_formula_makes_only_a_possible_echo(closing, is_echo):
-    statements = list_statements(f"Water the roses at dawn. {closing}", by_assistant=True)
-    matches = list(ParsedAnswer(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, Habits()))
+    statements = list_claims(f"Water the roses at dawn. {closing}", by_assistant=True)
+    matches = list(
+        ParsedAnswer(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, WordCounts())
+    )
     assert matches
     assert any(match.is_echo(reversible=True) for match in matches) is is_echo
 
 
 def test_a_shared_digit_is_not_worth_a_look():
     reply = ParsedAnswer("1. Boil the water.", "", "ann")
-    assert list(reply.find_matches(list_statements("I moved to flat 1."), Habits())) == []
+    assert list(reply.find_matches(list_claims("I moved to flat 1."), WordCounts())) == []
 
 
 def test_one_rare_word_is_found_in_a_long_answer():
@@ -139,7 +141,7 @@ def test_frequencies_are_loaded_on_first_need_and_without_tokenizers():
 import sys
 from mnemolog.projections.words import rarity
 assert "wordfreq" not in sys.modules
-rarity.Habits().measure_rarity("問題", "zh")
+rarity.WordCounts().measure_rarity("問題", "zh")
 assert rarity._load_rarities.cache_info().currsize == 1 and not {"jieba", "MeCab"} & sys.modules.keys()
 """
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -5,9 +5,9 @@ import unicodedata
 import pytest
 
 from mnemolog.projections.recall.wording import split_words
+from mnemolog.projections.words.content_words import cut_text, find_content_words, split_sentences
 from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.splitting import find_words, is_word_character
-from mnemolog.projections.words.telling import cut_text, find_telling_words, split_sentences
 from mnemolog.projections.words.terms import terms
 
 pytestmark = pytest.mark.unit
@@ -16,8 +16,8 @@ pytestmark = pytest.mark.unit
 @pytest.mark.parametrize("text", ["मेरी बेटी मीरा।", "আমার মেয়ে মীরা।", "என் மகள் மீரா.", "నా కూతురు మీరా", "ދިވެހި ބަސް ބުނެ"])
 def test_a_word_keeps_its_vowel_signs_and_not_its_full_stop(text):
     words = [word.rstrip("।.") for word in text.split()]
-    assert len(split_words(text)) == len(find_telling_words(text)) == len(words)
-    assert set(split_words(text)) == find_telling_words(text) == find_telling_words(" ".join(words))
+    assert len(split_words(text)) == len(find_content_words(text)) == len(words)
+    assert set(split_words(text)) == find_content_words(text) == find_content_words(" ".join(words))
     assert len(terms([text], whole=True)) == len(words)
 
 

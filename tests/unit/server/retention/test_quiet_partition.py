@@ -47,7 +47,7 @@ def test_an_idle_partition_gets_a_control_record_at_the_set_interval(seconds: fl
                 lambda: SequencerLoop(log, lambda: snapshot, Rules()),
                 PartitionHealth(0),
                 settled,
-                mark_seconds=seconds,
+                heartbeat_seconds=seconds,
             )
         )
         for _ in range(50):

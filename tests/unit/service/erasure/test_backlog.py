@@ -59,7 +59,7 @@ def test_a_hold_on_other_data_does_not_keep_what_arrives():
 
     assert server.sap("DELETE", "/people/support/hold").status_code == 204
     assert resume_and_count() == (0, 0)
-    assert [note.id for note in asyncio.run(people.views.notes())] == [erased["id"]]
+    assert [note.id for note in asyncio.run(people.views.list_holds_and_erasures())] == [erased["id"]]
     inbox.waiting = 0
     resume_and_count()
-    assert not asyncio.run(people.views.notes())
+    assert not asyncio.run(people.views.list_holds_and_erasures())

@@ -80,7 +80,7 @@ def test_what_a_person_had_deleted_does_not_wait_for_its_grace_period(office):
     assert '"id":"bob"' in office.read_log()
 
 
-def test_an_erasure_that_a_hold_delays_says_so_waits_quietly_and_keeps_its_edge(office):
+def test_an_erasure_that_a_hold_delays_says_so_waits_quietly_and_keeps_its_cutoff(office):
     office.say(sample_commands.create_session(office.own, "ann", participants=["bob"]))
     office.call("people.hold", user="bob")
     assert office.call("people.preview", user="ann").held == ["bob"]
@@ -148,7 +148,7 @@ def test_erasing_a_tenant_spares_held_data_and_reports_the_hold(office):
     assert (read.actor, read.calls, read.scope, read.queries) == ("client/a", 1, UsageScope(), ())
 
 
-def test_a_tenant_goes_in_steps_and_a_key_keeps_its_edge(office):
+def test_a_tenant_goes_in_steps_and_a_key_keeps_its_cutoff(office):
     office.say(*(sample_commands.add_memory("OLD", invoker=f"user {n}") for n in range(50)))
     reasons = []
     for _ in range(5):
@@ -165,8 +165,8 @@ def test_an_interrupted_erasure_goes_on_although_an_idle_partition_ends_with_a_m
     people = office.services.ports.people
     for partition in office.log._partitions:
         partition.following_command += 1
-    edge = asyncio.run(people.edges.take(office.command_ends))
-    asyncio.run(people.begin(make_context(), "ann", Extent(edge=edge), None))
+    cutoff = asyncio.run(people.cutoffs.take(office.command_ends))
+    asyncio.run(people.begin(make_context(), "ann", Extent(edge=cutoff), None))
     office.project()
     asyncio.run(people.resume(probe=False))
     assert "diary" in office.read_log()

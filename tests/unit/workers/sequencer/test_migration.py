@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from mnemolog.domain.aggregates.message import entry, undo_mark
+from mnemolog.domain.aggregates.message import entry, hash_undo
 from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
 from mnemolog.domain.codec import Envelope, decode_outcome, encode_command
 from mnemolog.domain.routing import slot_of_command
@@ -85,7 +85,7 @@ def test_each_withdrawn_message_gets_its_last_undo_and_only_newer_facts_are_repl
 
         assert await partition.loop.start() == 4  # Two facts, and the two tombstones of the erasure.
         state = partition.loop.state
-        assert [state.key(undo_mark(state, entry(message))) for message in ids] == ["undo 3", *[None] * 3, "undo 4"]
+        assert [state.key(hash_undo(state, entry(message))) for message in ids] == ["undo 3", *[None] * 3, "undo 4"]
         assert SqliteSnapshot(partition.database, Rules()).key(INCOMPLETE) is None
 
     asyncio.run(story())

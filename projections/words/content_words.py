@@ -1,4 +1,4 @@
-"""Extract a text's *telling* words: the content words that show whether one text repeats another."""
+"""Extract a text's content words, which show whether one text repeats another."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _FILLERS = (
 _FILLER_WORDS = frozenset(" ".join(_FILLERS).split())
 
 
-def find_telling_words(text: str) -> set[str]:
+def find_content_words(text: str) -> set[str]:
     """Return a text's words without case, accents and English endings, except those that any sentence has.
 
     Scripts without spaces count in pairs of characters. A number in groups, such as `66 66`, also counts as a whole.
@@ -49,7 +49,7 @@ def find_telling_words(text: str) -> set[str]:
 
 
 def find_figures(text: str) -> set[str]:
-    """Return a text's numbers, also within words, in one spelling. Unlike telling words, 2.5 and 25 differ."""
+    """Return a text's numbers, also within words, in one spelling. Unlike content words, 2.5 and 25 differ."""
     plain = normalize_text(text)
     figures = {re.sub(r"\D", "", number) for number in _SPACED_DIGITS.findall(plain)}
     for spelling in _FIGURE.findall(plain):
@@ -62,7 +62,7 @@ def find_figures(text: str) -> set[str]:
 
 
 def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
-    """Return the pairs of adjacent telling words. Unspaced scripts are skipped, as they are counted in pairs anyway."""
+    """Return the pairs of adjacent content words. Unspaced scripts are skipped, as they are counted in pairs anyway."""
     words = [
         _ENDING.sub("", word)
         for _, word in find_runs(normalize_text(sentence))
@@ -72,13 +72,13 @@ def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
 
 
 def spell_words(words: AbstractSet[str], text: str) -> list[str]:
-    """Return some of a text's telling words as the text spells them, in its order. Overlapping pairs are joined."""
+    """Return some of a text's content words as the text spells them, in its order. Overlapping pairs are joined."""
     spellings: list[str] = []
     missing = set(words)
     for unspaced, word in dict.fromkeys(_SPELLING.findall(text)):
         if not missing:
             break
-        if shared := missing & find_telling_words(unspaced or word):
+        if shared := missing & find_content_words(unspaced or word):
             spellings += (
                 _join_pairs(unspaced, shared)
                 if unspaced

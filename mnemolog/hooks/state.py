@@ -33,7 +33,7 @@ _SAVED = (
 )
 
 
-class TurnNote(TypedDict):
+class TurnState(TypedDict):
     """A prompt that the agent has in its history, or will have unless another hook blocks it."""
 
     key: str
@@ -58,23 +58,23 @@ class TurnNote(TypedDict):
     is_inherited: bool
 
 
-def make_pending_mark(turn: TurnNote) -> str:
+def make_pending_mark(turn: TurnState) -> str:
     """Return the mark with which a turn's prompt is stored as pending."""
     return turn["key"][-_MARK_CHARACTERS:]
 
 
-class Notes:
-    """The notes of one conversation. Without them a context repeats itself, and a rewind is missed."""
+class HookState:
+    """The state of one conversation. Without it a context repeats itself, and a rewind is missed."""
 
     def __init__(self, memory: Path | str, session: str) -> None:
-        """Read the notes, or begin new ones."""
+        """Read the state, or begin a new one."""
         self._memory = memory
         name = hashlib.sha256(json.dumps([str(memory), session]).encode()).hexdigest()[:32]
         self._path = locate_user_folder("state") / "hooks" / name
-        saved = _read_notes(self._path)
+        saved = _read_state(self._path)
         self._session = session
         self.is_new = not saved
-        """Whether no earlier hook has left notes: this is the first, or they are lost."""
+        """Whether no earlier hook has left a state: this is the first, or it is lost."""
         self.agent: str | None = saved.get("agent")
         """The project in which the conversation has begun. The agent may change its working folder later."""
         self.question: str | None = saved.get("question")
@@ -85,7 +85,7 @@ class Notes:
         """The ids whose erasure has already withdrawn an answer, and those of the withdrawn answers."""
         self.in_view: int = saved.get("in_view", _MOST_IN_VIEW)
         """How many of the conversation's last messages are in the agent's history."""
-        self.turns: list[TurnNote] = saved.get("turns", [])
+        self.turns: list[TurnState] = saved.get("turns", [])
         self.has_begun: bool = saved.get("has_begun", self.question is not None)
         """Whether the conversation had begun before these turns."""
         self.may_be_fork: bool = saved.get("may_be_fork", False)
@@ -98,15 +98,15 @@ class Notes:
         self.accepted_mark: str | None = saved.get("accepted_mark")
         """The pending mark of the last prompt that has reached the model."""
 
-    def read_other(self, session: str) -> Notes:
-        """Return the notes of another conversation with the same memory."""
-        return Notes(self._memory, session)
+    def read_other(self, session: str) -> HookState:
+        """Return the state of another conversation with the same memory."""
+        return HookState(self._memory, session)
 
-    def find_other(self, step: str | None) -> Notes | None:
-        """Return the notes of another conversation that has a prompt with this step."""
+    def find_other(self, step: str | None) -> HookState | None:
+        """Return the state of another conversation that has a prompt with this step."""
         with suppress(OSError):
             for path in self._path.parent.iterdir() if step else ():
-                saved = _read_notes(path)
+                saved = _read_state(path)
                 if path != self._path and any(turn["step"] == step for turn in saved.get("turns", ())):
                     other = self.read_other(saved["session"])
                     if other._path == path:  # noqa: SLF001 -- the same class; else the file is of another memory
@@ -131,14 +131,14 @@ class Notes:
         self.given += [{"id": item["id"], "version": item["version"]} for item in items]
         self._drop_given(0, max(len(self.given) - _MOST_GIVEN, 0))
 
-    def add_turn(self, key: str, turn_id: str | None, transcript: str) -> TurnNote:
-        """Record a prompt and return its note.
+    def add_turn(self, key: str, turn_id: str | None, transcript: str) -> TurnState:
+        """Record a prompt and return its state.
 
         Without a transcript, no later hook could detect that the prompt was blocked, so it counts as accepted.
         """
         last = self.turns[-1] if self.turns else None
         equal_count = sum(turn["key"].startswith(key) for turn in self.turns)  # A prompt may recur within a turn.
-        turn = TurnNote(
+        turn = TurnState(
             key=f"{key}-{equal_count}" if equal_count else key,
             id=turn_id,
             opens_turn=last is None or last["answer"] is not None or turn_id is None or last["id"] != turn_id,
@@ -167,7 +167,7 @@ class Notes:
             own_turns = [turn for turn in self.turns if not turn["is_inherited"]]
             self.question = own_turns[-1]["question"] if own_turns else None
 
-    def inherit(self, parent: Notes) -> None:
+    def inherit(self, parent: HookState) -> None:
         """Prepend a parent's turns and given items to those of this conversation."""
         for turn in self.turns:
             turn["given_before"] += len(parent.given)
@@ -186,7 +186,7 @@ class Notes:
         self.in_view = min(self.in_view + 1, _MOST_IN_VIEW)
 
     def clear_history(self) -> None:
-        """Note that the agent has dropped its history."""
+        """Record that the agent has dropped its history."""
         self._drop_given(0, len(self.given))
         self.has_begun |= bool(self.turns)
         self.turns = [turn for turn in self.turns[-1:] if turn["is_pending"]]  # A turn may be compacted halfway.
@@ -195,11 +195,11 @@ class Notes:
         self.in_view = 0
 
     def save(self) -> None:
-        """Write the notes atomically, ignoring disk errors."""
-        notes = {name: getattr(self, name) for name in _SAVED} | {"session": self._session}
+        """Write the state atomically, ignoring disk errors."""
+        state = {name: getattr(self, name) for name in _SAVED} | {"session": self._session}
         with suppress(OSError):
             make_private_folder(self._path.parent)
-            write_atomically(self._path, json.dumps(notes).encode(), fsync=False)
+            write_atomically(self._path, json.dumps(state).encode(), fsync=False)
 
     def mark_warned(self, topic: str) -> bool:
         """Mark a warning as shown, and return whether it is the conversation's first on this topic.
@@ -221,14 +221,14 @@ class Notes:
         return True
 
     def delete_old(self) -> None:
-        """Delete the notes of conversations that have been idle for 30 days."""
+        """Delete the state of conversations that have been idle for 30 days."""
         with suppress(OSError):
             for path in self._path.parent.iterdir():
                 if time.time() - path.stat().st_mtime > _KEPT_SECONDS:
                     path.unlink()
 
 
-def _read_notes(path: Path) -> dict[str, Any]:
+def _read_state(path: Path) -> dict[str, Any]:
     saved: dict[str, Any] = {}
     with suppress(OSError, ValueError, TypeError):
         saved.update(json.loads(path.read_bytes()))

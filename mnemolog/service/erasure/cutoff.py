@@ -1,7 +1,7 @@
-"""The edge of an erasure: the end offset of each command partition at the time of the request.
+"""The cutoff of an erasure: the end offset of each command partition at the time of the request.
 
-Every command acknowledged before the request lies before the edge, even if no sequencer has seen it yet. Once the views
-have passed the edge, they show all the data that the erasure must cover.
+Every command acknowledged before the request lies before the cutoff, even if no sequencer has seen it yet. Once the
+views have passed the cutoff, they show all the data that the erasure must cover. It is stored as `Extent.edge`.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ BACKOFF_SECONDS: Sequence[float] = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
 """The backoff, in seconds, between polls of lagging views. Under load, views always lag a little."""
 
 
-class Edges:
-    """Takes edges, and waits for the views to pass them."""
+class Cutoffs:
+    """Takes cutoffs, and waits for the views to pass them."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
         self._bus = bus
@@ -33,30 +33,30 @@ class Edges:
         self._partitions = partitions
 
     async def take(self, command_ends: CommandEnds) -> list[int]:
-        """Return the present edge, as packed positions."""
+        """Return the present cutoff, as packed positions."""
         pairs = zip(await command_ends(), await self._read_positions(), strict=True)
         return [Position(reached.epoch, end).packed for end, reached in pairs]
 
-    async def find_lagging(self, edge: Sequence[int]) -> list[int]:
-        """Return the partitions whose views have not passed an edge."""
+    async def find_lagging(self, cutoff: Sequence[int]) -> list[int]:
+        """Return the partitions whose views have not passed a cutoff."""
         reached = await self._read_positions()
         return [
-            partition for partition, position in enumerate(reached) if position.packed < edge[partition % len(edge)]
+            partition for partition, position in enumerate(reached) if position.packed < cutoff[partition % len(cutoff)]
         ]
 
-    async def wait_briefly(self, edge: Sequence[int]) -> list[int]:
-        """Poll for about a second until the views pass an edge. Return the partitions that still lag."""
+    async def wait_briefly(self, cutoff: Sequence[int]) -> list[int]:
+        """Poll for about a second until the views pass a cutoff. Return the partitions that still lag."""
         for pause in BACKOFF_SECONDS:
-            if not await self.find_lagging(edge):
+            if not await self.find_lagging(cutoff):
                 return []
             await asyncio.sleep(pause)
-        return await self.find_lagging(edge)
+        return await self.find_lagging(cutoff)
 
-    async def wait(self, ctx: Context, edge: Sequence[int]) -> list[int]:
+    async def wait(self, ctx: Context, cutoff: Sequence[int]) -> list[int]:
         """Probe the lagging partitions, waiting up to a write's timeout, then poll. Return those that still lag."""
-        with suppress(ServiceError):  # the edge may have been passed nevertheless
-            await self.probe(ctx, await self.find_lagging(edge))
-        return await self.wait_briefly(edge)
+        with suppress(ServiceError):  # the cutoff may have been passed nevertheless
+            await self.probe(ctx, await self.find_lagging(cutoff))
+        return await self.wait_briefly(cutoff)
 
     async def probe(self, ctx: Context, slots: Iterable[int]) -> None:
         """Send a no-op command to each slot, and wait for the outcomes. Raises ServiceError.
@@ -64,8 +64,8 @@ class Edges:
         The command moves a sequencer past the marker of a publisher's transaction. On a folder that no process has
         open, it makes the operator's command finish the work that a killed program left.
         """
-        notes = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
-        commands = [ClosePerson(target=note, parts=(Things(),)) for note in notes]
+        targets = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
+        commands = [ClosePerson(target=target, parts=(Things(),)) for target in targets]
         await self._bus.send_many(Context(ctx.principal).lift_restriction(), commands)
 
     async def read_position(self, slot: int) -> Position:
