@@ -1,4 +1,4 @@
-"""What users decided under 0.6.0 holds after the upgrade, after its memories are erased, and after a restore."""
+"""What users decided under a release holds after the upgrade, after its memories are erased, and after a restore."""
 
 import sqlite3
 import tarfile
@@ -15,15 +15,18 @@ from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
+FORMATS = {"f97b024b": 4, "3dc87f58": 5}
+"""The format of each release's folder."""
 DECIDED = {"forgets": "hidden", "retires": "outdated", "rewords": "outdated", "tags": "shown"}
 
 
-@pytest.fixture(autouse=True)
-def _unpack(tmp_path, monkeypatch):
+@pytest.fixture(autouse=True, params=FORMATS)
+def release(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    with tarfile.open(DECISIONS / "f97b024b.tar.xz") as archive:
+    with tarfile.open(DECISIONS / f"{request.param}.tar.xz") as archive:
         archive.extractall(filter="data")
+    return request.param
 
 
 def describe_address(memory, user):
@@ -38,10 +41,10 @@ def query(sql):
         return database.execute(sql).fetchone()[0]
 
 
-def test_the_folder_is_migrated_in_place_and_its_decisions_outlast_their_memories(run):
+def test_the_folder_is_migrated_in_place_and_its_decisions_outlast_their_memories(run, release):
     read_key = "SELECT value FROM state_meta WHERE name = 'key'"
     key = query(read_key)
-    assert query("PRAGMA user_version") == 4
+    assert query("PRAGMA user_version") == FORMATS[release]
     assert find_files(FOLDER, HOME.encode())
 
     with Memory(FOLDER) as memory:
