@@ -134,15 +134,24 @@ async def upsert(client: AsyncQdrantClient, collection: Collection, writes: Sequ
         try:
             results = await client.batch_update_points(collection.name, operations, wait=True, ordering=_ORDERING)
         except UnexpectedResponse as error:
-            # Each limit of Qdrant's strict mode has words of its own, but all have the status 400.
-            is_limited = error.status_code in {HTTPStatus.BAD_REQUEST, HTTPStatus.INSUFFICIENT_STORAGE}
-            if not is_limited and b"No space left" not in error.content:
+            if not _is_full(error):
                 raise
             message = f"Qdrant accepts no new points, so only erasures go on: {_read_detail(error)}"
             raise IndexFull(message) from error
 
     for result in results:
         require_completed(result)
+
+
+def _is_full(error: UnexpectedResponse) -> bool:
+    """Return whether a write was rejected for lack of room.
+
+    Strict mode answers 400, and a node over its quota 507. A full disk gives a 500, and so does a quota if another node
+    has forwarded the write: "Failed to apply update with Medium ordering via leader peer 7: Insufficient storage: …".
+    """
+    if error.status_code in {HTTPStatus.BAD_REQUEST, HTTPStatus.INSUFFICIENT_STORAGE}:
+        return True
+    return b"No space left" in error.content or b"Insufficient storage" in error.content
 
 
 async def delete(client: AsyncQdrantClient, collection: Collection, points: Sequence[str] | models.Filter) -> None:

@@ -1,5 +1,6 @@
 """Erasures hold on a Qdrant that is full, or of which one shard was restored."""
 
+import asyncio
 import uuid
 from contextlib import nullcontext
 from functools import partial
@@ -12,6 +13,7 @@ from mnemolog.cluster.qdrant import describe_collection
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_index import checkpoints
+from mnemolog.projections.qdrant_index.client import Collection, connect, upsert
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.shards import locate_shard
 from mnemolog.projections.vectors.points import IndexFull, encode_checkpoint, make_checkpoint_id
@@ -22,6 +24,7 @@ from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.contract
 SHARDS = 3
+FORWARDED = "Service internal error: Failed to apply update with Medium ordering via leader peer 7"
 
 
 @pytest.fixture(params=["front", "server"])
@@ -118,8 +121,6 @@ def test_workers_of_0_6_0_and_of_today_take_turns_with_a_checkpoint(tell):
 
 
 def test_a_checkpoint_that_may_have_missed_a_replica_is_rolled_back(tell, monkeypatch):
-    upsert = checkpoints.upsert
-
     async def lose_answer(*arguments):
         await upsert(*arguments)
         raise Unavailable
@@ -134,6 +135,25 @@ def test_a_checkpoint_that_may_have_missed_a_replica_is_rolled_back(tell, monkey
         assert await index.load_checkpoint(0) == Checkpoint(5)
 
     tell(story)
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "is_full"),
+    [
+        (507, "Insufficient storage: the quota is reached", True),
+        (500, f"{FORWARDED}: Insufficient storage: the quota is reached", True),
+        (500, f"{FORWARDED}: No space left on device", True),
+        (500, f"{FORWARDED}: Timeout error", False),
+    ],
+)
+def test_a_full_node_is_recognised_behind_the_node_that_forwards_a_write(status, reason, is_full):
+    """Only after `IndexFull` do erasures go on without the new points."""
+    transport = httpx.MockTransport(lambda _: httpx.Response(status, json={"status": {"error": reason}}))
+    client = connect("http://qdrant.invalid", transport=transport)
+
+    with pytest.raises(Unavailable, match=reason) as raised:
+        asyncio.run(upsert(client, Collection("app", "model", 2), [models.PointsList(points=[])]))
+    assert isinstance(raised.value, IndexFull) is is_full
 
 
 def test_guarantee_7_a_full_qdrant_still_erases_and_catches_up_later(tell):
