@@ -28,7 +28,7 @@ jobs:
       UV_TORCH_BACKEND: cpu
       TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
           persist-credentials: false
@@ -44,7 +44,7 @@ jobs:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: docker build -f deploy/Dockerfile -t mnemolog .
@@ -70,10 +70,10 @@ jobs:
         shell: bash
     steps:
       - run: git config --global core.autocrlf false # The tests compare stored files byte by byte.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
       - name: Install the wheel, and remove the sources that would hide it

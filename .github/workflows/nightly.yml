@@ -17,7 +17,7 @@ jobs:
       UV_TORCH_BACKEND: cpu
       TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
           persist-credentials: false

@@ -4,14 +4,14 @@ description: Installs what `.ci/programs` and the tests of servers need.
 runs:
   using: composite
   steps:
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v6
       with:
         python-version: "3.11"
-    - uses: actions/setup-java@v4 # Kafka runs on it.
+    - uses: actions/setup-java@v5 # Kafka runs on it.
       with:
         distribution: temurin
         java-version: "17"
-    - uses: mamba-org/setup-micromamba@v2 # .ci/programs takes Kvrocks, llama.cpp and Node from conda-forge.
+    - uses: mamba-org/setup-micromamba@v3 # .ci/programs takes Kvrocks, llama.cpp and Node from conda-forge.
       with:
         init-shell: none
     - shell: bash
