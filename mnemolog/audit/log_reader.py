@@ -91,6 +91,7 @@ async def pages(
         if page and page[-1].offset >= below:
             page = [record for record in page if record.offset < below]
         if not page:  # only Kafka's transaction markers are left
+            on_progress(f"partition {partition}", below, below)
             return
         start = page[-1].offset + 1
         on_progress(f"partition {partition}", start, below)

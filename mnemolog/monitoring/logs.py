@@ -26,6 +26,7 @@ FORMATS = ("text", "json")
 _LINE_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _REPEAT_SECONDS = 10.0
 _REQUEST_LOGGERS = ("mnemolog.requests", "mnemolog.gateway")
+_COORDINATOR_LOGGER = "aiokafka.consumer.group_coordinator"
 _trace: ContextVar[str] = ContextVar("trace", default="")
 _ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
@@ -36,6 +37,7 @@ def configure(level: str, form: str) -> None:
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each URL, which may name a person
     for library in ("aiokafka", "faust"):
         logging.getLogger(library).setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
+    logging.getLogger(_COORDINATOR_LOGGER).addFilter(_demote_missing_coordinator)
     formatter = JsonFormatter() if form == "json" else Text(_LINE_FORMAT)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)
@@ -44,6 +46,16 @@ def configure(level: str, form: str) -> None:
             handler.addFilter(_RepeatFilter())
             if form == "text" and sys.stderr.isatty():
                 handler.addFilter(_is_not_printed)
+
+
+def _demote_missing_coordinator(record: logging.LogRecord) -> bool:
+    """Log as a warning that a group has no coordinator. A new cluster elects one on request, and aiokafka retries."""
+    if not any(type(argument).__name__ == "GroupCoordinatorNotAvailableError" for argument in record.args or ()):
+        return True
+
+    record.levelno, record.levelname = logging.WARNING, "WARNING"
+    record.msg, record.args = "waiting for Kafka to elect a group coordinator, which is normal on a new cluster", ()
+    return logging.getLogger(record.name).isEnabledFor(record.levelno)
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:

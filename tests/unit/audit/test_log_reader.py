@@ -45,3 +45,16 @@ def test_reading_stops_at_the_end_offset_from_its_start(start: int, below: int |
         return [record.offset async for page in pages(Busy(7), 0, start, below) for record in page]
 
     assert asyncio.run(read()) == list(range(start, wanted))
+
+
+def test_progress_ends_at_the_total_although_a_transaction_marker_is_last():
+    class Idle(Busy):
+        async def facts(self, partition, start, limit):
+            return await Busy(self.there).facts(partition, start, limit)
+
+    async def read():
+        return [page async for page in pages(Idle(3), 0, on_progress=lambda _, *counts: progress.append(counts))]
+
+    progress = []
+    asyncio.run(read())
+    assert progress == [(3, 4), (4, 4)]

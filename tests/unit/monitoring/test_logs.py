@@ -9,6 +9,8 @@ import sys
 from typing import Any
 
 import pytest
+from aiokafka import errors
+from aiokafka.consumer import group_coordinator
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.monitoring import logs
@@ -88,6 +90,16 @@ def test_a_warning_that_repeats_does_not_fill_the_disk(
     for _ in range(3):
         logging.getLogger("mnemolog.requests").warning("GET /memories answered 503 in 1.0 ms")
     assert len(capsys.readouterr().err.splitlines()) == 3
+
+
+def test_waiting_for_a_group_coordinator_is_no_error(capsys, monkeypatch):
+    monkeypatch.setattr(logging.getLogger(), "handlers", [])
+    configure("info", "json")
+
+    for error in (errors.GroupCoordinatorNotAvailableError(), errors.UnknownError()):
+        group_coordinator.log.error("Group Coordinator Request failed: %s", error)
+
+    assert [json.loads(line)["level"] for line in capsys.readouterr().err.splitlines()] == ["warning", "error"]
 
 
 def test_a_line_is_one_object_with_its_ids() -> None:
