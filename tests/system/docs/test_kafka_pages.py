@@ -292,7 +292,8 @@ def test_the_demo_of_the_stack_tells_its_story(site, terminal, capsys):
     tell_story(site.url, site.servers, site.prefix)
 
     before, after = capsys.readouterr().out.split("Ann is forgotten")
-    for told in ("Narvik: rejected", 'track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
+    assert re.search(r"Narvik: rejected, because .*version 2\b.*version 1\b", before)
+    for told in ('track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
         assert told in before
     assert '"content":"Ann lives in Oslo."' in before
     assert (after.count("tombstone demo/memory/"), "Oslo" in after) == (2, False)

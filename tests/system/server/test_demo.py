@@ -30,7 +30,7 @@ def test_the_story_on_a_folder(monkeypatch):
     _, numbers, conflict, recall, crash, past, erasure, sdks = re.split(r"\n\d\. ", run("demo"))[1:]
 
     assert re.findall(r"(\d)  (\w+)", numbers) == [("0", "user"), ("1", "assistant"), ("2", "tool"), ("3", "assistant")]
-    assert "Narvik: rejected" in conflict
+    assert re.search(r"Narvik: rejected, because .*version 2\b.*version 1\b", conflict)
     assert "- My daughter is allergic" in recall
     assert crash.count("2 memories, and 4 messages") == 2
     assert '"content":"Ann lives in Oslo."' in past
