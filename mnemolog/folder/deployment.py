@@ -9,17 +9,16 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection,
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
-from mnemolog.audit.log_reader import Differences
 from mnemolog.audit.proof.slot_scan import Footprint
-from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log, PointKind
 from mnemolog.domain.ports.usage import Usage
-from mnemolog.domain.values.errors import Corrupt, Damaged, Unavailable
+from mnemolog.domain.values.errors import Damaged, Unavailable
 from mnemolog.folder.erasure_remains import find_remains
-from mnemolog.folder.views import open_views, replace_views
+from mnemolog.folder.views import open_views, replace_views, require_consistent_log
 from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.projections.stores.sqlite import has_other_version
 from mnemolog.server.data_folder import FolderFiles, SequencingLock, require_folder
 from mnemolog.server.ports import PartitionOutcome, PartitionProgress, progress
 from mnemolog.server.retention import unpurged
@@ -84,6 +83,17 @@ class FolderDeployment:
             yield SqliteDump(connection)
         finally:
             connection.close()
+
+    async def explain_outdated_views(self) -> str:
+        """Return why the folder still has the views of an earlier release, or ""."""
+        folder = require_folder(self._settings)
+        with closing(folder.connection()) as database:
+            if not (folder.is_frozen() and has_other_version(database)):
+                return ""
+        return (
+            "the views are from an earlier release, and cannot be rebuilt on a full or read-only disk;"
+            " verify a writable copy of the folder"
+        )
 
     def vectors(self) -> StoredVectors:
         """Open the index in the folder. Raises Unavailable on a full or read-only disk."""
@@ -172,19 +182,7 @@ class FolderDeployment:
         folder = require_folder(self._settings)
         with SequencingLock(folder):
             if not accept:
-                await self._require_consistent_log(bar)
+                await require_consistent_log(folder, bar.update)
             end = await replace_views(folder, bar.update)
         sys.stdout.write(f"the views were filled again from {end} facts\n")
         return 0
-
-    async def _require_consistent_log(self, bar: ProgressBar) -> None:
-        """Raise Corrupt if the log is inconsistent: the views may have the only intact copy of the lost data."""
-        async with self.log() as log:
-            differences = Differences()
-            await continue_check(log, ChainCheck(0, 1, differences), bar.update)
-        if differences.count:
-            message = (
-                f"the log is inconsistent, so the views stay as they are: {differences.said[0]}. Add --accept to"
-                f" rebuild them nevertheless, or {REMEDY}"
-            )
-            raise Corrupt(message)

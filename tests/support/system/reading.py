@@ -17,10 +17,12 @@ from tests.support.waiting import until
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}
 
+LAST_RELEASE = "3dc87f58"
 
-def unpack_release(commit, folder):
+
+def unpack_release(commit, folder, paths=("mnemolog", "producers", "projections", "workers")):
     """Return a folder with the source of a release, from git's history."""
-    command = ["git", "archive", commit, "mnemolog", "producers", "projections", "workers"]
+    command = ["git", "archive", commit, *paths]
     archive = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout lacks the commit {commit}")

@@ -26,21 +26,26 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer.replay import read_inbox_positions
 from tests.support import qdrants, sample_commands
 from tests.support.publishing import inbox_event
-from tests.support.system.reading import unpack_release
+from tests.support.system.reading import LAST_RELEASE, unpack_release
 from tests.support.system.sequencers import envelope, everything
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-LAST_RELEASE = "f97b024b"
-WITH_TURNS = (LAST_RELEASE, "049be9c5")
+WITH_LATE_REPLIES = (LAST_RELEASE, "f97b024b")
+WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
-"""0.6.0, 0.5.0, 0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
+"""0.7.0 down to 0.2.0."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
 
 with Memory(sys.argv[1]) as memory:
+    lasting = memory.conversation("lasting", user="ann")
+    lasting.add("user", "Hello")
+    if hasattr(lasting, "delete_message"):
+        lasting.delete_message(lasting.add("user", "Wrong window, sorry.").id)
+
     for number in itertools.count():
         user, text = f"user{number % 4}", f"note number{number}"
         added = memory.add(text, user=user)
@@ -166,7 +171,7 @@ def check_late_reply(cluster, url, undo, commit):
         chat = memory.conversation("chat", user="una")
         assert [message.withdrawn for message in until(lambda: chat.messages()[2:] and chat.messages())] == [
             True,
-            commit == LAST_RELEASE,
+            commit in WITH_LATE_REPLIES,
             True,
         ]
         memory.undo(of=undo, user="una").apply()
@@ -189,7 +194,7 @@ def start_agent(stack, url, old, commit):
             chat = memory.conversation("shop", user="pia")
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
 
-        if commit != LAST_RELEASE:  # Without learned memories, its snapshot lacks nothing.
+        if commit not in WITH_LATE_REPLIES:  # Without learned memories, its snapshot lacks nothing.
             assert any("the snapshot is migrated" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
         check_late_reply(cluster, url, undo, commit)
 
@@ -268,6 +273,12 @@ def assert_nothing_is_rebuilt(stack, before, after):
         assert not re.findall(r".*(?:all facts are replayed|is rebuilt|are rebuilt).*", log.read_text())
 
 
+def assert_all_verifies(stack, jobs):
+    report = json.loads(stack.run("audit", "verify", "--json", "--jobs", str(jobs)))
+    assert report["differences"] == 0
+    assert report["rows"] > 0
+
+
 @pytest.mark.parametrize("commit", [*WITH_QDRANT, "e4da470", "f761e94"])
 def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
     old = unpack_release(commit, tmp_path / "release")
@@ -292,6 +303,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         if commit in WITH_QDRANT:
             publish_before_upgrade(cluster, commit)
         stack.run("topics", "create")
+        assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
         after = {"projector": stack.start("worker", "projector").wait_ready()}
         for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router", "retention"):
             after[role] = stack.start("worker", role).wait_ready()
@@ -307,9 +319,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         check_published_turn(cluster, url)
         let_client_work()
         before["projector"].stop()
-        assert stack.run("projections", "drop-old").endswith(
-            ": 0\n" if commit in WITH_QDRANT and VERSION == 9 else ": 2\n"
-        )
+        assert stack.run("projections", "drop-old").endswith(": 2\n")
         let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
@@ -324,4 +334,4 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         assert list_view_versions(redis) == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
         stack.run("retention", "status")
-        assert "nothing differs" in stack.run("audit", "verify", "--jobs", "2" if "vectors" in before else "1")
+        assert_all_verifies(stack, jobs=2 if "vectors" in before else 1)

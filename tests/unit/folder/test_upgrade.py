@@ -35,7 +35,7 @@ def everything(path: Path) -> list[FactRecord]:
 def test_a_released_folder_is_upgraded_and_still_verifies(released: Path, run: Run, data: Path) -> None:
     """Old decisions come out the same, old views are right or made anew, what was undecided is decided, all goes on.
 
-    If views differ: `VERSION` in `projections/stores/sqlite.py` must be raised with every change of a view.
+    If views differ: `VERSION` in `projections/views/__init__.py` must be raised with every change of a view.
     """
     data.mkdir()
     database = data / "mnemolog.db"

@@ -11,7 +11,7 @@ spec:
     - type: kafka
       metadata:
         bootstrapServers: kafka-bootstrap.kafka.svc:9092
-        consumerGroup: mnemolog.projector.v9
+        consumerGroup: mnemolog.projector.v10
         topic: memory.facts
         lagThreshold: "2000"
 ---

@@ -169,7 +169,8 @@ def test_guarantee_7_an_erasure_is_proved(
     run("audit", "sign", *signer)
     file = tmp_path / "receipt.json"
     said = run("audit", "prove-erasure", memory, "--key", signer[1], "--out", str(file))
-    assert (said.code, said.err) == (0, f"not looked at: vectors: there is no vector index in {data / 'vectors'}\n")
+    reason = f"there is no vector index in {data / 'vectors'}; `mnemolog index` creates it"
+    assert (said.code, said.err) == (0, f"not looked at: vectors: {reason}\n")
     trust = ["--trust", key_of(tmp_path), "--heads", str(tmp_path / "heads")]
     assert verifier.main(["receipt", str(file), *trust]) == 0
     assert capsys.readouterr().out.splitlines()[-1].startswith("incomplete: not searched: vectors")

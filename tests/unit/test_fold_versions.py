@@ -1,0 +1,51 @@
+"""What facts fold to changes only with its version.
+
+Stored views and snapshots of the same version are continued as they are. After a silent change they would differ from
+their log, and an audit would call healthy data damaged.
+"""
+
+import json
+
+import pytest
+
+from mnemolog.domain.catalogue import FACTS
+from tests.golden import make_folds
+from tests.golden.make_folds import FOLDS, digest_fold, fold_state, fold_views, name_version, read_logs
+
+pytestmark = pytest.mark.unit
+RECORD = "run `python -m tests.golden.make_folds`"
+
+
+@pytest.fixture(scope="module")
+def logs():
+    return read_logs()
+
+
+def list_changed(fold, logs):
+    recorded = json.loads(FOLDS.read_text()).get(name_version(fold), {})
+    digests = digest_fold(fold, logs)
+    assert digests.keys() == recorded.keys(), f"for a new version, {RECORD}"
+    return [label for label in digests if digests[label] != recorded[label]]
+
+
+def test_the_logs_have_every_type_of_fact(logs):
+    assert {record.headers["ce_type"] for records in logs.values() for record in records} == FACTS.keys()
+
+
+def test_the_views_change_only_with_their_version(logs):
+    assert not list_changed(fold_views, logs), f"raise VERSION in projections/views/__init__.py, and {RECORD}"
+
+
+def test_the_state_changes_only_with_its_version(logs):
+    assert not list_changed(fold_state, logs), f"raise VERSION in workers/sequencer/snapshot_sqlite.py, and {RECORD}"
+
+
+def test_the_change_between_0_6_0_and_0_7_0_is_noticed(logs, monkeypatch):
+    """Up to 0.6.0, an erasure did not write the next message's number into its conversation's row."""
+    project = make_folds.project
+
+    def project_without_number(fact):
+        return [op for op in project(fact) if "next" not in getattr(op, "fields", {})]
+
+    monkeypatch.setattr(make_folds, "project", project_without_number)
+    assert "story-0.7.0: message.erased.v1" in list_changed(fold_views, logs)
