@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 
 LABEL_COLUMNS = ("title", "question", "questions")
-"""The columns of a table with which the text of a shared row begins."""
+"""The columns of a table that begin the text of a shared row wherever they are, and without their names."""
+SUBJECT = "imported_subject"
+"""Metadata of a shared row: the words before its own text. Releases up to 0.7.0 did not store it."""
 _FOLDER_PAGES = frozenset(("index", "_index", "readme", "page", "+page"))
 """The names that site generators give to the page of a folder."""
 _GENERAL_NAMES = frozenset(("memory", "memories", "note", "notes", "untitled", "user", "agents", "claude", "gemini"))

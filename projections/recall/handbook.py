@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from mnemolog.domain.notes import LABEL_COLUMNS, name_subject
+from mnemolog.domain.notes import LABEL_COLUMNS, SUBJECT, name_subject
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import RankedMemory
 from mnemolog.projections.recall.weights import WEIGHTS
@@ -28,7 +28,7 @@ _LEAST_STEPS_SHARE = 0.8
 def find_headings(row: MemoryRow) -> str:
     """Return the headings with which a memory's text begins, such as "Travel / Hotels: ", or ""."""
     metadata = _read_metadata(row)
-    section = next(filter(None, map(metadata.get, (*reversed(LABEL_COLUMNS), "section"))), None)
+    section = next(filter(None, map(metadata.get, (SUBJECT, *reversed(LABEL_COLUMNS), "section"))), None)
     if not isinstance(section, str):
         return ""
     before, heading, _ = row["content"][:_MOST_HEADING_CHARACTERS].partition(f"{section}: ")

@@ -19,6 +19,8 @@ Fields = Mapping[str, Any]
 ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
 TEXT_FIELDS = ("content", "text", "value", "message", "body", "parts")
 USER_FIELDS = ("user_id", "userId", "user", "username", "person")
+MORE_USER_FIELDS = ("user_email", "userEmail", "user_name", "userName", "owner_id", "owner_email")
+EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 TIME_FIELDS = (
     *("created_at", "create_time", "created", "timestamp", "time", "date", "at", "sent_at"),
     *("createdAt", "datetime", "ts"),
@@ -36,6 +38,7 @@ _ROLES = {
 _NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
+SPEAKER_CHARACTERS = 40
 _HASH_DIGITS = 12
 _REASONING = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
 
@@ -97,7 +100,7 @@ def find_name(fields: Fields, *names: str) -> str:
 
 def guess_user(fields: Fields, *more_names: str) -> str:
     """Return the person of a record without any of `USER_FIELDS`, from rarer fields or from its metadata."""
-    names = ("user_email", "userEmail", "user_name", "userName", "owner_id", "owner_email", *more_names)
+    names = (*MORE_USER_FIELDS, *more_names)
     return find_name(fields, *names) or find_name(as_dict(fields.get("metadata")), "user_id", "userId")
 
 
@@ -146,13 +149,13 @@ def parse_message(
 def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
     """Return why a record of an unknown format is not a message."""
     role = find_role(fields)
-    speaker = (find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields))[:40]
+    speaker = find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields)
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
     if role is not None:
         return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
     if speaker.lower() in {*_NON_SPEAKER_ROLES, *_HIDDEN_PART_TYPES}:
         return Skipped()
-    return Skipped(role=speaker, cause="unknown role" if speaker else "unknown form")
+    return Skipped(role=speaker[:SPEAKER_CHARACTERS], cause="unknown role" if speaker else "unknown form")
 
 
 def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:

@@ -1,26 +1,26 @@
 """Store the memories of an export.
 
 1. A memory is known by its key. It follows the export until somebody corrects or retires it here.
-2. A note that its file no longer has is retired, and so is a memory that has expired in the export.
-3. A shared row of a table replaces the form without its question, which releases up to 0.6.0 have stored.
+2. A memory that its Markdown file no longer has is retired, and so is a memory that has expired in the export.
+3. A shared row of a table may replace an earlier form, whose pin, correction or retirement then holds for it.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from mnemolog.client.errors import Invalid
 from mnemolog.client.importer.items import (
     ORIGIN,
     TABLE,
     ExportedMemory,
-    RowForms,
 )
 from mnemolog.client.importer.report import quote
 from mnemolog.client.importer.shared_tables import SharedTables
+from mnemolog.client.importer.table_forms import ChosenRow, SharedRow, TableForms
 from mnemolog.client.importer.target import (
     AGENT,
     BATCH_ITEMS,
@@ -31,7 +31,14 @@ from mnemolog.client.importer.target import (
     is_changed_here,
 )
 from mnemolog.client.models import Entry
+from mnemolog.domain.notes import SUBJECT
 from mnemolog.domain.sharing import SHARED
+
+
+class _Identity(NamedTuple):
+    user: str
+    agent: str
+    key: str | None
 
 
 class MemoryWriter:
@@ -40,61 +47,87 @@ class MemoryWriter:
     def __init__(self, target: Target) -> None:
         self._target = target
         self._report = target.report
-        self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
-        self._retired: dict[tuple[str, str], set[str | None]] = {}
-        self._notes: defaultdict[tuple[str, str, str], set[str]] = defaultdict(set)
-        self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
-        self._origins: set[tuple[str, str, str]] = set()
+        self._pending: dict[_Identity, tuple[str, Row]] = {}
+        self._retired: dict[tuple[str, str], set[str | None]] = {}  # the keys retired by hand, by user and agent
         self._superseded: list[Entry] = []
-        self._shared_rows: set[tuple[str, str, str]] = set()
-        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}
-        self._tables: dict[str, SharedTables] = {}
+
+        # Of Markdown files:
+        self._origins: set[tuple[str, str, str]] = set()  # each file, after its user and agent
+        self._origins_by_memory: defaultdict[_Identity, set[str]] = defaultdict(set)
+        self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
+
+        # Of shared tables:
+        self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
+        self._shared_rows: set[tuple[str, str, str]] = set()  # each row's agent, key and text
+        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each former form, with its new ones
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
-        """Note that a file of notes was read, so that those which it lacks are retired."""
+        """Record that a Markdown file was read, so that the memories which it lacks are retired."""
         self._origins.add((user, agent, origin))
 
     def add_memory(self, item: ExportedMemory) -> None:
-        """Count a memory, and queue it for the next batch if it needs a write. Report an invalid memory."""
-        former = item
-        tables = None
+        """Import a memory with the next batch. A shared row waits for `write_tables`, as its table decides its form."""
         if item.user == SHARED and item.forms:
-            item = _choose_shared_form(item, item.forms)
-            tables = self._tables.setdefault(item.agent, SharedTables(self._target, item.agent))
+            self._waiting_rows[item.agent].setdefault(item.table, []).append(SharedRow(item, item.forms))
+            return
+
+        if item.former_key:  # Only the memories of Markdown files have one.
+            self._origins_by_memory[_identify(item)].add(item.metadata[ORIGIN])
+            self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
+        self._queue(item, former=item)
+
+    def write_tables(self, *, new_form: bool) -> None:
+        """Store the shared rows, and then retire their former forms and answers."""
+        for agent, rows_by_table in self._waiting_rows.items():
+            forms = TableForms(self._target, agent, new_form=new_form)
+            tables = SharedTables(self._target, agent)
+            for rows in rows_by_table.values():
+                for row in forms.choose(rows):
+                    self._add_shared_row(row, tables)
+
+            self.flush()
+            self._retire_old_rows()
+            tables.finish()
+
+    def _add_shared_row(self, chosen: ChosenRow, tables: SharedTables) -> None:
+        item, former, is_tracked = chosen
+        if is_tracked:
             tables.add_row(item, former.key)
+
+        if not item.expires:
             # Equal rows may differ in another column, and would overwrite each other in every import.
-            if (item.agent, item.key, item.text) in self._shared_rows and not item.expires:
+            if (item.agent, item.key, item.text) in self._shared_rows:
                 self._report.memories += 1
                 return
-            if not item.expires:
-                self._shared_rows.add((item.agent, item.key, item.text))
+            self._shared_rows.add((item.agent, item.key, item.text))
 
-        identity = item.user, item.agent, item.key
-        place = f"memory {item.key[:100]!r}"
+        row = self._queue(item, former)
+        if row is not None and is_tracked:
+            tables.new_keys.add(item.key)
+            row["metadata"] = row["metadata"] | {TABLE: item.table}
+
+    def _queue(self, item: ExportedMemory, former: ExportedMemory) -> Row | None:
+        """Count a memory, and return its row in the next batch if it needs a write. Report an invalid memory."""
         # A key that comes twice must be planned against what its first occurrence has stored.
-        if identity in self._pending or len(self._pending) == BATCH_ITEMS:
+        if _identify(item) in self._pending or len(self._pending) == BATCH_ITEMS:
             self.flush()
-
-        if item.former_key:
-            self._notes[identity].add(item.metadata[ORIGIN])
-            self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
 
         has_expired = item.expires is not None and datetime.fromisoformat(item.expires) <= datetime.now(UTC)
         self._report.memories += 1
         self._report.expired += has_expired
 
+        place = f"memory {item.key[:100]!r}"
         try:
             row = self._plan_new_form(item, former, has_expired=has_expired)
         except Invalid as error:
             self._report.add_problem(f"{place}: {error}")
-            return
+            return None
+
         if not has_expired:
             self._target.add_owner(item.user, item.agent)
         if row is not None:
-            self._pending[identity] = place, row
-            if tables:
-                tables.new_keys.add(item.key)
-                row["metadata"] = row["metadata"] | {TABLE: item.table}
+            self._pending[_identify(item)] = place, row
+        return row
 
     def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Plan a memory that may be stored in a `former` form, whose pin, correction or retirement then holds."""
@@ -106,7 +139,7 @@ class MemoryWriter:
             is_decided = item.key != former.key and (old is not None or self._is_retired(former, [former.key]))
             if is_decided and self._find_memory(item, item.key) is None:
                 self._report.add_kept(
-                    f"{quote(item.text)} was corrected or retired here, and stays so: change its file"
+                    f"{quote(item.text)} was corrected or retired here, so it is not imported. Change its file too"
                 )
                 return None
             return self._plan_memory(item, has_expired=has_expired)
@@ -118,8 +151,8 @@ class MemoryWriter:
         row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
         return row | {"pinned": True} if row and old.pinned else row
 
-    def retire_old_rows(self) -> None:
-        """Retire the former forms and answers of shared rows, once the new ones are stored."""
+    def _retire_old_rows(self) -> None:
+        """Retire the former forms of shared rows, once the new ones are stored."""
         self._report.add_new_forms(len(self._old_rows))
         for old, items in self._old_rows.values():
             is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
@@ -128,9 +161,7 @@ class MemoryWriter:
             if self._target.retire(old, lost_text="") and old.pinned:
                 for item in items:
                     self._report.add_moved_pin(old.text, item.text)
-
-        for tables in self._tables.values():
-            tables.finish()
+        self._old_rows.clear()
 
     def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
         """Return the row to write, or None if no write is needed.
@@ -140,22 +171,33 @@ class MemoryWriter:
         keys = [key for key in dict.fromkeys((item.key, item.former_key)) if key]
         stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
 
-        if stored is not None and not has_expired and _is_same(stored, item):
+        if stored is not None:
+            return self._plan_update(item, stored, has_expired=has_expired)
+
+        if has_expired:
+            return None
+        if self._is_retired(item, keys):
+            self._report.kept += 1
+            return None
+        return _make_row(item, None)
+
+    def _plan_update(self, item: ExportedMemory, stored: Entry, *, has_expired: bool) -> Row | None:
+        if not has_expired and _is_same(stored, item):
             if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not is_changed_here(stored):
                 self._moved[stored.id] = stored, item
             return None
-        if stored is not None and stored.user == SHARED and is_changed_here(stored):
-            self._keep_shared(stored)
-            return None
-        if is_changed_here(stored) if stored else self._is_retired(item, keys):
-            self._report.kept += not has_expired
-            return None
-        if has_expired:
-            if stored is not None:
-                self._target.retire(stored)
+
+        if is_changed_here(stored):
+            if stored.user == SHARED:
+                self._keep_shared(stored)
+            elif not has_expired:
+                self._report.kept += 1
             return None
 
-        if stored is not None and stored.key != item.key:
+        if has_expired:
+            self._target.retire(stored)
+            return None
+        if stored.key != item.key:
             self._superseded.append(stored)
         return _make_row(item, stored)
 
@@ -173,15 +215,15 @@ class MemoryWriter:
                 self._retired[user, agent] = {entry.key for entry in entries if RETIRED_BY_IMPORT not in entry.metadata}
         return any(not self._retired[owner].isdisjoint(keys) for owner in owners)
 
-    def retire_stale_notes(self, unreadable: set[str]) -> None:
-        """Retire the notes that their files no longer have, unless somebody has corrected them here."""
-        self._follow_moved_notes()
+    def retire_stale(self, unreadable: set[str]) -> None:
+        """Retire the memories that their files no longer have, unless somebody has corrected them here."""
+        self._follow_moved()
         stale = {entry.id: entry for entry in self._superseded}
         for user, agent, origin in self._origins:
-            if origin in unreadable:  # A note that seems to be gone may stand after the damage.
+            if origin in unreadable:  # A paragraph that seems to be gone may come after the damage.
                 continue
             for entry in self._target.list_memories(user=user, agent=agent, where={ORIGIN: origin}):
-                if (user, agent, entry.key) in self._notes:
+                if _Identity(user, agent, entry.key) in self._origins_by_memory:
                     continue
                 if not is_changed_here(entry):
                     stale[entry.id] = entry
@@ -191,13 +233,15 @@ class MemoryWriter:
             self._target.retire(entry)
 
     def _keep_shared(self, entry: Entry) -> None:
-        self._report.add_kept(f"{quote(entry.text)} was changed or pinned here, and stays though the export differs")
+        self._report.add_kept(
+            f"{quote(entry.text)} was changed or pinned here, and is kept although the export differs"
+        )
 
-    def _follow_moved_notes(self) -> None:
-        """Reassign each moved note to the file that now has it, so that a change of that file can retire it."""
-        for entry, note in self._moved.values():
-            if entry.metadata.get(ORIGIN) not in self._notes[note.user, note.agent, note.key]:
-                self._target.replace_metadata(entry, note.metadata)
+    def _follow_moved(self) -> None:
+        """Reassign each moved memory to the file that now has it, so that a change of that file can retire it."""
+        for entry, item in self._moved.values():
+            if entry.metadata.get(ORIGIN) not in self._origins_by_memory[_identify(item)]:
+                self._target.replace_metadata(entry, item.metadata)
 
     def flush(self) -> None:
         """Store the queued memories."""
@@ -205,14 +249,8 @@ class MemoryWriter:
         self._pending.clear()
 
 
-def _choose_shared_form(item: ExportedMemory, forms: RowForms) -> ExportedMemory:
-    """Return a row's shared form, unless a program has changed or removed what that would be made of."""
-    personal, shared = forms
-    if item.text != personal.text or any(item.metadata.get(name) != value for name, value in personal.metadata.items()):
-        return item
-    added = {name: value for name, value in item.metadata.items() if name not in personal.metadata}
-    key = shared.key if item.key == personal.key else item.key
-    return replace(item, key=key, text=shared.text, metadata=shared.metadata | added)
+def _identify(item: ExportedMemory) -> _Identity:
+    return _Identity(item.user, item.agent, item.key)
 
 
 def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
@@ -223,8 +261,14 @@ def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
 
 
 def _is_same(stored: Entry, item: ExportedMemory) -> bool:
-    """Tell whether a memory is as the export has it. A note may stand in several files, so only its text counts."""
-    metadata = {name: value for name, value in stored.metadata.items() if name not in {IMPORTED_VERSION, TABLE}}
-    is_known_note = bool(item.former_key) and ORIGIN in metadata
+    """Tell whether a memory is as the export has it."""
+    if stored.text != item.text:
+        return False
+    if item.former_key and ORIGIN in stored.metadata:  # A paragraph may be in several files, so only its text counts.
+        return True
     expires = datetime.fromisoformat(item.expires) if item.expires else None
-    return stored.text == item.text and (is_known_note or (metadata, stored.expires) == (item.metadata, expires))
+    return stored.expires == expires and _drop_bookkeeping(stored.metadata) == _drop_bookkeeping(item.metadata)
+
+
+def _drop_bookkeeping(metadata: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, value in metadata.items() if name not in {IMPORTED_VERSION, TABLE, SUBJECT}}

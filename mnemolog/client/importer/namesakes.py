@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from os.path import commonprefix
-from typing import TYPE_CHECKING
 
 from mnemolog.client.importer.fields import repair_text
 from mnemolog.client.importer.items import Page
+from mnemolog.client.importer.units.unit import Unit
 from mnemolog.domain.notes import name_subject
-
-if TYPE_CHECKING:
-    from mnemolog.client.importer.readers.handbook import Unit
 
 
 def label_namesakes(units: Mapping[Page, Sequence[Unit]]) -> dict[Page, str]:

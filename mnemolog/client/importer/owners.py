@@ -16,6 +16,7 @@ from typing import IO
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, Problem
 from mnemolog.client.importer.person import ExportedPerson
+from mnemolog.domain.sharing import SHARED
 
 _SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
@@ -52,7 +53,7 @@ class Owners:
                     continue
 
                 if (person := self._user or item.user) and self._is_wanted(owner):
-                    self._note_hints(item)
+                    self._collect_hints(item)
                     yield replace(item, user=person)
                     continue
 
@@ -123,11 +124,13 @@ class Owners:
     def _is_picked(self, name: str) -> bool:
         return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
-    def _note_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
+    def _collect_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
         """For an item without an owner, record up to two example names per hint field."""
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
         for field, name in sorted(item.owner_hints):
+            if self._user == SHARED and field == "author":  # Shared articles are expected to have many.
+                continue
             names = self._hinted_names.setdefault(field, {})
             if len(names) < _EXAMPLE_NAMES:
                 names.setdefault(name.casefold(), name)

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from typing import NamedTuple
+
+from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME
 
 _WORD = re.compile(r"[\u3040-\u30ff\u4e00-\u9fff]|[^\W\u3040-\u30ff\u4e00-\u9fff]+")
 """A word, or one character of Chinese or Japanese, which have no spaces."""
@@ -12,18 +15,49 @@ _LEAST_SHARE = 0.6
 
 
 class Rule(NamedTuple):
-    """A shared note: its key, the digest of its file's path, its words, and those of them below its headings."""
+    """A shared memory: its key, the digest of its file's path, its words, and those of them below its headings."""
 
     key: str
     origin: str
     words: frozenset[str]
     body_words: frozenset[str]
+    headings: str
+    lines: Sequence[str]
 
 
 def parse_rule(key: str, origin: str, text: str) -> Rule:
-    """Return a note with its words."""
-    words = _find_words(text)
-    return Rule(key, origin, words, words - _find_words(text.partition(": ")[0]) or words)
+    """Return a memory with its words."""
+    headings, _, body = PART_NAME.sub("", text).partition(": ")
+    words = _find_words(f"{headings} {body}")
+    body_words = words - _find_words(headings)
+    return Rule(key, origin, words, body_words or words, headings, body.splitlines())
+
+
+def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> list[str]:
+    """Return the keys of the new rules that take over a pin.
+
+    A section that grows or shrinks is divided anew, so each of the pinned lines is also followed within its section.
+    """
+    best = find_successor(pinned, old_rules, new_rules)
+    successors = [best] if best else []
+    section = [rule for rule in new_rules if rule.origin == pinned.origin and _share_section(rule, pinned)]
+
+    for line in pinned.lines if len(pinned.lines) > 1 else ():
+        words = _find_words(line)
+        # Of equally good rules the first wins, so a line that a successor has pins no further rule.
+        closest = max([*successors, *section], key=partial(_rate_line, line, words), default=None)
+        if closest and closest not in successors and len(words & closest.words) >= max(_LEAST_SHARE * len(words), 1):
+            successors.append(closest)
+    return [rule.key for rule in successors]
+
+
+def _share_section(rule: Rule, other: Rule) -> bool:
+    is_row = any(ONE_ROW in line for line in rule.lines)
+    return not is_row and f"{rule.headings} / ".startswith(f"{other.headings} / ")
+
+
+def _rate_line(line: str, words: frozenset[str], rule: Rule) -> tuple[bool, int]:
+    return line in rule.lines, len(words & rule.words)
 
 
 def find_successor(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> Rule | None:

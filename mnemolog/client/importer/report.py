@@ -12,6 +12,7 @@ from mnemolog.client.importer.items import (
 )
 
 MAX_LISTED = 100
+_LISTED_FILES = 3
 _QUOTED_CHARACTERS = 200
 
 
@@ -26,7 +27,8 @@ class ImportReport:
     Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
     `projects` are the agents that the transcripts and notes of coding agents go to. `owners` are the users whose
     items the export has, each with their agents. `unread_documents` counts the files of other formats by suffix.
-    `drafts` are the shared pages that their site would not publish.
+    `drafts` are the shared pages that their site would not publish. `shared_columns` are the columns that reach
+    prompts, by the file of each shared table.
     """
 
     conversations: int = 0
@@ -53,6 +55,7 @@ class ImportReport:
     owners: dict[str, list[str]] = field(default_factory=dict, compare=False, repr=False)
     unread_documents: dict[str, int] = field(default_factory=dict)
     drafts: list[str] = field(default_factory=list)
+    shared_columns: dict[str, list[str]] = field(default_factory=dict, compare=False)
 
     def add_skipped(self, item: Skipped) -> None:
         """Count something that is no message or memory."""
@@ -81,12 +84,28 @@ class ImportReport:
         self.kept += 1
         self.notices.append(notice)
 
+    def add_shared_columns(self, file: str, columns: list[str]) -> None:
+        """Name columns of a table that are in the texts of shared memories."""
+        self.shared_columns[file] = list(dict.fromkeys([*self.shared_columns.get(file, []), *columns]))
+
+    def add_earlier_forms(self, files: list[str], benefit: str) -> None:
+        """Say that files keep the form in which an earlier release has stored them, and how to get the new one."""
+        if not files:
+            return
+        names = ", ".join(files[:_LISTED_FILES])
+        if len(files) > _LISTED_FILES:
+            names += f" and {len(files) - _LISTED_FILES:,} more"
+        self.notices.append(
+            f"kept the form in which an earlier release imported {names}. To {benefit}, import again with --new-form"
+        )
+
     def add_new_forms(self, count: int) -> None:
         """Say that shared memories of an earlier release are replaced, although their files have not changed."""
         if count:
+            memories = "memory" if count == 1 else "memories"
             self.notices.append(
-                f"this import replaces {count:,} shared memories of an earlier release with new forms, which outdates"
-                " no answer. MNEMOLOG_KEEP_GIVEN=true keeps the old texts that answers were given, as evidence"
+                f"this import replaces {count:,} shared {memories} of an earlier release with new forms. No answer"
+                " becomes outdated. Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
             )
 
     def add_moved_pin(self, old_text: str, new_text: str) -> None:

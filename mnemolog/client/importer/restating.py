@@ -1,6 +1,6 @@
-"""Find the units that say what a stored note says, in another form: other emphasis, a renamed file, a newer reader.
+"""Find the units that say what a stored memory says, in another form: other emphasis, a renamed file, a newer reader.
 
-What somebody has decided about the note, by a pin, a correction or its retirement, also holds for its new forms.
+What somebody has decided about the memory, by a pin, a correction or its retirement, also holds for its new forms.
 """
 
 from __future__ import annotations
@@ -9,37 +9,33 @@ import html
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mnemolog.client.importer.items import ORIGIN, Page
 from mnemolog.client.importer.markup.comments import VisibleText
+from mnemolog.client.importer.stored_units import FORM
+from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME, Unit
 from mnemolog.client.models import Entry
 from mnemolog.domain.notes import name_subject
 
-if TYPE_CHECKING:
-    from mnemolog.client.importer.readers.handbook import Unit
-
-FORM = "form"
-"""Metadata of a shared note: the version of the reader that has made it. Notes of releases up to 0.6.0 lack it."""
-CURRENT_FORM = 2
 _WORD = re.compile(r"[^\W_]+")
 _WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")
 _TAG = re.compile(r"</?[A-Za-z][^<>]*+>")
 _ADDED = re.compile(
     r"^[ \t>\[]*+\d++[.)] |(?<=\])\([^()\s]*+\)|\((?:https?:|mailto:|incomplete: part )[^()]*+\)|^…\w*+", re.MULTILINE
 )
-"""What a reader may add to the words of a page: a step's number, a link's address, and the marks of a part."""
+"""What a reader may add to the words of a page: a step's number, a link's address, and the name of a part."""
 
 
 class Restatement(NamedTuple):
-    """The `keys` of a note's new forms, of which mere markup has none. If it `is_merged`, they also say more."""
+    """The `keys` of a memory's new forms, of which mere markup has none. If it `is_merged`, they also say more."""
 
     keys: Sequence[str]
     is_merged: bool = False
 
 
 class Restatements:
-    """Compares stored notes with the units of an import, which are given by page and key."""
+    """Compares stored memories with the units of an import, which are given by page and key."""
 
     def __init__(self, units: Mapping[Page, Mapping[str, Unit]], stored: Iterable[Entry]) -> None:
         self._units = units
@@ -63,10 +59,10 @@ class Restatements:
             if unit.folder:
                 self._by_text[_fold(unit._replace(folder="").text)].append(key)
             self._by_unnamed_text[_fold(unit._replace(name="").text)].append(key)
-            self._by_former_text[_fold(unit._replace(name="", containers=(), folder="").text)].append(key)
+            self._by_former_text[_fold(unit.text_without_labels)].append(key)
 
     def find(self, entry: Entry) -> Restatement | None:
-        """Return the new forms of a note, or None if its content has changed or gone."""
+        """Return the new forms of a memory, or None if its content has changed or gone."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if keys := self._by_text.get(_fold(entry.text)):
             return Restatement(keys)
@@ -84,7 +80,7 @@ class Restatements:
         return Restatement(keys) if keys else None
 
     def select_hidden(self, entry: Entry, lost_text: str) -> str:
-        """Return the lost words that only a restated note's comments had. The rest was markup or a file's name."""
+        """Return the lost words that only a restated memory's comments had. The rest was markup or a file's name."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if page is None:
             return ""
@@ -99,29 +95,23 @@ class Restatements:
         return _WORD.sub(lambda word: "" if word[0] in shown_words else word[0], "\n".join(hidden_lines))
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
-        """Return the new forms of a note in which an earlier reader has left markup, if its page still has it."""
+        """Return the new forms of a memory in which an earlier reader has left markup, if its page still has it."""
         section = entry.metadata.get("section")
-        body = entry.text.split(f"{section}: ", 1)[-1] if section else entry.text
-        lines = [str(section or ""), *body.replace("(one row of a table)", "\n").split("\n")]
+        body = _remove_headings(entry.text, section)
+        lines = [str(section or ""), *body.replace(ONE_ROW, "\n").split("\n")]
         if not all(self._has_line(page, line) for line in lines):
             return None
 
-        words, all_words = _WORD.findall(body), set(_WORD.findall(entry.text))
-        units = self._units[page]
-        nearby = [key for key, unit in units.items() if all_words.issuperset(_WORD.findall(" ".join(unit.headings)))]
-        bodies = {key: _WORD.findall(units[key].body) for key in nearby}
-        parts = [key for key in nearby if bodies[key] and _is_subsequence(bodies[key], words)]
-        if parts:
-            depth = max(len(units[key].headings) for key in parts)
-            return Restatement([key for key in parts if len(units[key].headings) == depth])
+        # Only the units under the memory's headings can be its new forms.
+        all_words = set(_WORD.findall(entry.text))
+        candidates = {
+            key: unit
+            for key, unit in self._units[page].items()
+            if all_words.issuperset(_WORD.findall(" ".join(unit.headings)))
+        }
 
-        shared = {key: len(set(words).intersection(bodies[key])) for key in nearby}
-        best = max(shared, key=shared.__getitem__, default=None)
-        if best is None or 2 * shared[best] <= len(set(words)):
-            return Restatement([])
-
-        is_extended = _is_subsequence(words, bodies[best]) and not self._old_words[page.origin].issuperset(bodies[best])
-        return None if is_extended else Restatement([best], is_merged=True)
+        words = _WORD.findall(body)
+        return _find_parts(words, candidates) or _find_merger(words, candidates, self._old_words[page.origin])
 
     def _has_line(self, page: Page, line: str) -> bool:
         if page not in self._page_words:
@@ -133,9 +123,50 @@ class Restatements:
         return any(_join_words(form) in self._page_words[page] for form in forms)
 
 
+class Line(NamedTuple):
+    """A line of a unit's body, with the digest of its file's path and its innermost heading."""
+
+    origin: str
+    section: str
+    text: str
+
+
+def list_lines(text: str, metadata: Mapping[str, object]) -> list[Line]:
+    """Return the lines of a unit that have words."""
+    origin, section = metadata.get(ORIGIN), metadata.get("section")
+    body = PART_NAME.sub("", _remove_headings(text, section))
+    return [Line(str(origin), str(section), line) for line in body.splitlines() if _WORD.search(line)]
+
+
+def _remove_headings(text: str, section: object) -> str:
+    return text.split(f"{section}: ", 1)[-1] if section else text
+
+
+def _find_parts(words: Sequence[str], units: Mapping[str, Unit]) -> Restatement | None:
+    """Return the units into which a memory with these words was divided. Those with the most headings win."""
+    keys_by_depth = defaultdict(list)
+    for key, unit in units.items():
+        unit_words = _WORD.findall(unit.body)
+        if unit_words and _is_subsequence(unit_words, words):
+            keys_by_depth[len(unit.headings)].append(key)
+    return Restatement(keys_by_depth[max(keys_by_depth)]) if keys_by_depth else None
+
+
+def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: set[str]) -> Restatement | None:
+    """Return the unit that has absorbed a memory, or None if the rule has gained words that were never stored."""
+    shared = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
+    best = max(shared, key=lambda key: shared[key], default=None)
+    if best is None or shared[best] <= len(set(words)) / 2:
+        return Restatement([])  # The memory was mostly markup.
+
+    best_words = _WORD.findall(units[best].body)
+    is_extended = _is_subsequence(words, best_words) and not stored_words.issuperset(best_words)
+    return None if is_extended else Restatement([best], is_merged=True)
+
+
 def _fold(text: str) -> str:
     """Return a text without emphasis and layout. Signs stay, because `< 5` is another rule than `> 5`."""
-    return " ".join(_WORD_OR_SIGN.findall(text))
+    return " ".join(_WORD_OR_SIGN.findall(PART_NAME.sub("", text)))
 
 
 def _join_words(text: str) -> str:

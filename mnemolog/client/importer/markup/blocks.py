@@ -15,7 +15,13 @@ from mdit_py_plugins.admon import admon_plugin
 from mdit_py_plugins.deflist import deflist_plugin
 
 from mnemolog.client.importer.markup.comments import VisibleText
-from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS, MARK, mark_containers
+from mnemolog.client.importer.markup.containers import (
+    LABEL_CHARACTERS,
+    LABEL_SIGN,
+    NUMBER_SIGN,
+    Container,
+    label_containers,
+)
 from mnemolog.client.importer.markup.scanning import unwrap_mdx_blocks
 
 _CONTAINER = re.compile(r'^ {0,3}(?:<(?:[A-Z][a-z]|details|div|aside|section)|\{\{[<%]|\{% ?tab|=== ")', re.MULTILINE)
@@ -28,14 +34,21 @@ _REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
 """`[the form]`, whose address may be defined elsewhere on the page."""
 _HTML_LINK = re.compile(r'<a [^<>]{0,500}href="((?:https?|mailto):[^"<>]*)"[^<>]*>([^<>]*)')
 _HTML_TAG = re.compile(r"<!--.*?(?:-->|$)|</?[a-z][^<>]*>", re.DOTALL | re.IGNORECASE)
+_LINE_NUMBER = re.compile(rf"(?<={LABEL_SIGN})\d++{NUMBER_SIGN}")
 _HEADING_CHARACTERS = 80
 
 
 class Block(NamedTuple):
-    """A heading, paragraph, list, table or code, and the labels of its containers, outermost first."""
+    """A heading, paragraph, list, table or code, with its containers and their labels, outermost first."""
 
     labels: tuple[str, ...]
     node: Node
+    containers: tuple[Container, ...] = ()
+
+    @property
+    def may_be_code(self) -> bool:
+        """Whether the block is directly in a shortcode that may have code."""
+        return bool(self.containers) and self.containers[-1].may_be_code
 
 
 def _parse_label_line(state: StateBlock, line: int, _end: int, silent: bool) -> bool:  # noqa: FBT001 -- markdown-it's call
@@ -59,7 +72,7 @@ def _parse_html(state: StateBlock, line: int, end: int, silent: bool) -> bool:  
 
 
 def _is_label_line(state: StateBlock, line: int) -> bool:
-    return state.src.startswith(MARK, state.bMarks[line] + state.tShift[line])
+    return state.src.startswith(LABEL_SIGN, state.bMarks[line] + state.tShift[line])
 
 
 def _make_parser() -> MarkdownIt:
@@ -81,11 +94,12 @@ def remove_comments(text: str, *, is_mdx: bool = False) -> VisibleText:
     return VisibleText(text, _find_code_lines(text, is_mdx=is_mdx))
 
 
-def parse_blocks(text: str, *, is_mdx: bool = False) -> list[Block]:
+def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False) -> list[Block]:
     """Return the blocks of a page without comments. A link gets the address that is defined for it elsewhere."""
     parser = _NESTING_PARSER if is_mdx or _CONTAINER.search(text) else _PARSER
     environment: dict[str, Any] = {"references": {}}
-    tokens = parser.parse(mark_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx), environment)
+    page = label_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx, by_paragraph=by_paragraph)
+    tokens = parser.parse(page.text, environment)
 
     def add_address(link: re.Match[str]) -> str:
         target = environment["references"].get(normalizeReference(link[1]))
@@ -96,9 +110,14 @@ def parse_blocks(text: str, *, is_mdx: bool = False) -> list[Block]:
         if token.type == "inline":
             token.content = _REFERENCE.sub(add_address, token.content)
         elif token.type == "labels":
-            before, labels = labels, list(filter(None, token.content.split(MARK)))
-            token.meta = {"labels": tuple(labels), "opened": labels[-1] if labels != before[: len(labels)] else ""}
-    return list(_flatten(Node(tokens).children, ()))
+            number, _, line = token.content.removeprefix(LABEL_SIGN).partition(NUMBER_SIGN)
+            before, labels = labels, list(filter(None, line.split(LABEL_SIGN)))
+            token.meta = {
+                "labels": tuple(labels),
+                "opened": labels[-1] if labels != before[: len(labels)] else "",
+                "containers": page.stacks[int(number)] if number.isdecimal() else (),
+            }
+    return list(_flatten(Node(tokens).children, (), ()))
 
 
 def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
@@ -108,61 +127,68 @@ def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
     return {line for span in spans for line in range(*span)}
 
 
-def _flatten(nodes: Iterable[Node], outer: tuple[str, ...]) -> Iterator[Block]:
+def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[Container, ...]) -> Iterator[Block]:
     """Yield the blocks within containers. The label of an empty container is a paragraph."""
-    labels = outer
+    labels, containers = outer_labels, outer
     unused_label = ""
     for node in nodes:
         if node.type != "labels":
             unused_label = ""
-            yield from _open_definitions(node, labels) if node.type == "dl" else _open_admonition(node, labels)
+            block = Block(labels, node, containers)
+            yield from _open_definitions(block) if node.type == "dl" else _open_admonition(block)
 
         for label_line in (inner for inner in node.walk() if inner.type == "labels"):
-            labels = tuple(dict.fromkeys((*outer, *label_line.meta["labels"])))
+            labels = tuple(dict.fromkeys((*outer_labels, *label_line.meta["labels"])))
+            containers = tuple(dict.fromkeys((*outer, *label_line.meta["containers"])))
         if unused_label and unused_label not in labels:
-            yield Block(labels, _make_paragraph(unused_label))
+            yield Block(labels, make_paragraph(unused_label), containers)
             unused_label = ""
         if node.type == "labels":
             unused_label = node.meta["opened"] or unused_label
 
 
-def _open_definitions(definitions: Node, labels: tuple[str, ...]) -> Iterator[Block]:
+def _open_definitions(definitions: Block) -> Iterator[Block]:
     """Yield the blocks of a definition list, each with its term as a label."""
     term = ""
-    for node in definitions.children:
+    for node in definitions.node.children:
         if node.type == "dt":
             term = render(node)
         else:
-            yield from _label_blocks(node.children, term, labels)
+            yield from _label_blocks(node.children, Container("definition", term), definitions)
 
 
-def _open_admonition(node: Node, labels: tuple[str, ...]) -> list[Block]:
+def _open_admonition(block: Block) -> list[Block]:
     """Return the blocks of an admonition or a callout, or else the block itself."""
+    node = block.node
     children = node.children
     is_quote = node.type == "blockquote" and children and children[0].type == "paragraph"
     callout = _CALLOUT.match(children[0].children[0].content) if is_quote else None
     if callout:
         label = _name_callout(callout)
-        children = [_make_paragraph(callout.string[callout.end() :]), *children[1:]]
+        children = [make_paragraph(callout.string[callout.end() :]), *children[1:]]
     elif node.type == "admonition":
         label = node.content
         children = [child for child in children if child.type != "admonition_title"]
     else:
-        return [Block(labels, _recognize_heading(node))]
-    return _label_blocks(children, label, labels)
+        return [block._replace(node=_recognize_heading(node))]
+    return _label_blocks(children, Container("admonition", label), block)
 
 
-def _label_blocks(children: list[Node], label: str, labels: tuple[str, ...]) -> list[Block]:
+def _label_blocks(children: list[Node], container: Container, parent: Block) -> list[Block]:
+    """Return the blocks in a container. A label that is too long, or labels nothing, becomes a paragraph."""
+    label = container.label
     if len(label) > LABEL_CHARACTERS or not any(map(render, children)):
-        return list(_flatten([_make_paragraph(label), *children], labels))
-    return list(_flatten(children, (*labels, label) if label else labels))
+        return list(_flatten([make_paragraph(label), *children], parent.labels, parent.containers))
+    labels = (*parent.labels, label) if label else parent.labels
+    return list(_flatten(children, labels, (*parent.containers, container)))
 
 
 def _name_callout(callout: re.Match[str]) -> str:
     return callout[2] or callout[1].capitalize()
 
 
-def _make_paragraph(text: str) -> Node:
+def make_paragraph(text: str) -> Node:
+    """Return a paragraph with a text, which is not parsed."""
     opening, inline, closing = _PARSER.parse("text")
     return Node([opening, inline.copy(content=text), closing]).children[0]
 
@@ -226,4 +252,5 @@ def render(node: Node) -> str:
             text = f"{render(node.children[0])}:"
         case _:
             text = "\n".join(filter(None, map(render, node.children)))
-    return text.replace(MARK, " ")  # A label line that is indented too far continues a paragraph.
+    # A label line that is indented too far continues a paragraph.
+    return _LINE_NUMBER.sub("", text).replace(LABEL_SIGN, " ")

@@ -1,6 +1,7 @@
 """Replace the tags of tabs, admonitions and other containers with their labels, and remove the code of MDX.
 
-Where a container opens or closes, a *label line* lists the labels that hold from there on, each after a `MARK`.
+Where a container opens or closes, a *label line* lists the labels that hold from there on, each after a `LABEL_SIGN`.
+It begins with its own number, by which the parser looks up the containers that are open there.
 All syntaxes share one stack, because pages nest them in each other, and across Markdown's blocks.
 """
 
@@ -8,12 +9,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from mnemolog.client.importer.markup import tags
+from mnemolog.client.importer.markup.numbering import number_title
 from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 
-MARK = "\x02"
+LABEL_SIGN = "\x02"
+NUMBER_SIGN = "\x03"
 LABEL_CHARACTERS = 300
 _MAX_DEPTH = 20
 _MAX_FAILURES = 20
@@ -40,35 +44,61 @@ _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
 _SPACES = re.compile(r"[ \t]*+")
 _SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
+_STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
+"""`Step` of Mintlify, `step` of GitBook, `Steps.Item` or `TutorialStep`."""
+_STEP_GROUP = re.compile(r"(?:steps|stepper)$", re.IGNORECASE)
+_STEP_NUMBER = re.compile(r"""\b(?:stepNumber|number|step)=["'{]?(\d{1,3})\b""")
+"""`stepNumber={4}`, with which a step sets its own number."""
 
 
-@dataclass(slots=True)
-class _Container:
-    """An open container. `margin` is the indentation of its tag, or None within a sentence.
+@dataclass(slots=True, eq=False)
+class Container:
+    """A tab, an admonition, a step or the like. `margin` is the indentation of its tag, or None within a sentence.
 
-    A group of tabs may have their labels, by each tab's value or in the order of the tabs.
+    A group of tabs may have their labels, by each tab's value or in the order of the tabs. A group that `has_steps`
+    counts them in `last_step`. Hugo's `{{< name >}}` does not say whether it has Markdown, so it `may_be_code`.
     """
 
     name: str
     label: str
-    margin: str | None
+    margin: str | None = ""
     labels_by_value: dict[str, str] = field(default_factory=dict)
     next_labels: list[str] = field(default_factory=list)
+    is_step: bool = False
+    has_steps: bool = False
+    last_step: int = 0
+    may_be_code: bool = False
 
 
-def mark_containers(text: str, code_lines: Collection[int] = (), *, is_mdx: bool = False) -> str:
-    """Return a page with label lines in the place of its containers' tags."""
-    text = text.replace(MARK, "")
-    return rewrite_prose(text, _MARKUP, _Rewriter(text, is_mdx=is_mdx).edit, code_lines)
+class LabelledPage(NamedTuple):
+    """A page's `text` with label lines, and the containers that are open after each of these lines."""
+
+    text: str
+    stacks: list[tuple[Container, ...]]
+
+
+def label_containers(
+    text: str, code_lines: Collection[int] = (), *, is_mdx: bool = False, by_paragraph: bool = False
+) -> LabelledPage:
+    """Return a page with label lines in the place of its containers' tags.
+
+    `by_paragraph` keeps the texts of release 0.7.0: steps have no numbers, and a description may be part of a label.
+    """
+    text = text.replace(LABEL_SIGN, "").replace(NUMBER_SIGN, "")
+    rewriter = _Rewriter(text, is_mdx=is_mdx, by_paragraph=by_paragraph)
+    return LabelledPage(rewrite_prose(text, _MARKUP, rewriter.edit, code_lines), rewriter.stacks)
 
 
 class _Rewriter:
-    def __init__(self, text: str, *, is_mdx: bool) -> None:
+    def __init__(self, text: str, *, is_mdx: bool, by_paragraph: bool) -> None:
+        self.stacks: list[tuple[Container, ...]] = []
+        self._by_paragraph = by_paragraph
+        self._page = Container("page", "")
         self._text = text
         self._is_mdx = is_mdx
         self._closed_names = set(_CLOSED_NAME.findall(text))
         self._bare_lines = set(map(str.strip, text.split("\n")))
-        self._stack: list[_Container] = []
+        self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}
         self._failures = 0
 
@@ -125,12 +155,9 @@ class _Rewriter:
         if match[0] in {"::", "///"} and match[0] not in self._bare_lines:  # It has no content, as `::video[Tour]`.
             return None
 
-        default = tags.find_label(kind, dict(tags.list_attributes(title)))
-        if title.endswith("}"):
-            title = title.rpartition("{")[0].strip()
-        if title.startswith("[") and title.endswith("]"):
-            title = title[1:-1]
-        return self._open(_Container(sign, tags.strip_tags(title) or default, margin), directive.end())
+        container = Container(sign, _find_directive_label(kind, title), margin)
+        self._number_step(container, kind, title)
+        return self._open(container, directive.end())
 
     def _read_summary(self, match: re.Match[str], _margin: str | None) -> Edit | None:
         summary = _SUMMARY.match(self._text, match.end())
@@ -150,7 +177,7 @@ class _Rewriter:
 
         source = self._text[match.end() : end]
         if source.endswith("/>"):
-            return tags.find_text(dict(tags.list_attributes(source))), end
+            return self._read_empty_tag(name, source), end
         if name not in self._closed_names:  # a placeholder or a type, as in `List<String>`
             self._failures += "<" in source
             return None
@@ -164,54 +191,82 @@ class _Rewriter:
 
         if name in {"else", "elsif", "elif"} and self._stack and self._stack[-1].margin is not None:
             branch = self._stack.pop()
-            branch.label = f"if {tags.strip_tags(source)}" if source else f"not {branch.label}"
-            return self._open(branch, match.end())
+            label = f"if {tags.strip_tags(source)}" if source else f"not {branch.label}"
+            return self._open(replace(branch, label=label), match.end())
 
-        if name not in self._closed_names or source.endswith("/"):
-            is_alone = margin is not None and self._ends_line(match.end())
-            return (tags.find_text(dict(tags.list_attributes(source))), match.end()) if is_alone else None
+        if name in self._closed_names and not source.endswith("/"):
+            return self._open_template(match, name, source, margin)
+        if margin is not None and self._ends_line(match.end()):
+            return self._read_empty_tag(name, source), match.end()
+        return None
 
+    def _read_empty_tag(self, name: str, source: str) -> str:
+        """Return the text that a tag without content shows, such as `<Card title="Leave" />`."""
+        container = Container(name, tags.find_text(dict(tags.list_attributes(source))))
+        self._number_step(container, name, source)
+        return container.label
+
+    def _open_template(self, match: re.Match[str], name: str, source: str, margin: str | None) -> Edit | None:
         is_condition = name in {"if", "ifversion", "unless"}
         if margin is None or (is_condition and not self._ends_line(match.end())):
-            self._open(_Container(name, "", None), match.end())
+            self._open(Container(name, "", None), match.end())
             return None
         if is_condition:
-            return self._open(_Container(name, " ".join([name, *source.split()]), margin), match.end())
+            return self._open(Container(name, " ".join([name, *source.split()]), margin), match.end())
+
         if not tags.list_attributes(source) and name in {"tab", "details", "hint", "notice"}:  # {% tab Germany %}
             source = f'"{source}"'
-        return self._open_tag(name, source, margin, match.end())
+        edit = self._open_tag(name, source, margin, match.end())
+        opened = self._stack[-1]
+        opened.may_be_code = match[0].startswith("{{<") and not (opened.is_step or opened.has_steps)
+        return edit
 
     def _open_tag(self, name: str, source: str, margin: str | None, end: int) -> Edit:
-        pairs = tags.list_attributes(source)
         if name.lower().endswith(("tabs", "tabpane")):
-            values, labels, items = ([text for key, text in pairs if key == field] for field in ("value", "label", ""))
-            ordered_labels = items[::-1] if "items=" in source else []
-            return self._open(
-                _Container(name, "", margin, dict(zip(values, labels, strict=False)), ordered_labels), end
-            )
+            return self._open(_make_tab_group(name, source, margin), end)
 
         # In JSX, a string without a name is part of some code.
-        attributes = {key: text for key, text in pairs if key or "{" not in source}
+        attributes = {key: text for key, text in tags.list_attributes(source) if key or "{" not in source}
         label = tags.find_label(name, attributes)
         if self._stack:
             group = self._stack[-1]
             label = group.next_labels.pop() if group.next_labels else group.labels_by_value.get(label, label)
-        if not label and not name.islower() and not self._ends_line(end) and not self._text.startswith("<", end):
-            margin = None  # It only begins a sentence, as a link or a key does.
 
-        replacement, end = self._open(_Container(name, label, margin), end)
-        text = tags.find_text(attributes, label)
-        return f"{replacement}{text} " if text else replacement, end
+        container = Container(name, label, margin)
+        self._number_step(container, name, source)
+        is_before_words = not self._ends_line(end) and not self._text.startswith("<", end)
+        if is_before_words and not container.label and not name.islower():
+            container.margin = None  # It only begins a sentence, as a link or a key does.
 
-    def _open(self, container: _Container, end: int) -> Edit:
+        return self._open(container, end, tags.find_text(attributes, label))
+
+    def _number_step(self, container: Container, name: str, source: str) -> None:
+        """Put the number that a site would show for a step before its label. Other containers keep their labels."""
+        container.has_steps = bool(_STEP_GROUP.search(name))
+        if self._by_paragraph or not _STEP.search(name):
+            return
+
+        parent = self._stack[-1] if self._stack else self._page
+        group = next((outer for outer in reversed(self._stack) if outer.has_steps), parent)
+        own_number = _STEP_NUMBER.search(source)
+        group.last_step = int(own_number[1]) if own_number else group.last_step + 1
+        container.is_step = True
+        container.label = number_title(group.last_step, container.label)
+
+    def _open(self, container: Container, end: int, description: str = "") -> Edit:
+        """Open a container. Its content begins with its `description`, and with its label if that is too long."""
         self._stack = [*self._stack[-_MAX_DEPTH:], container]
-        label = container.label
+        text = f"{description} " if description else ""
         if container.margin is None:
-            return f"{label}: " if label else "", end
+            return f"{container.label}: {text}" if container.label else text, end
 
-        container.label = label[:LABEL_CHARACTERS]
+        if len(container.label) > LABEL_CHARACTERS:
+            text = f"{container.label} {text}"
+            container.label = container.label[:LABEL_CHARACTERS]
         line, end = self._write_labels(container.margin, end)
-        return line if label == container.label else f"{line}{label} ", end
+        if text and self._ends_line(end) and not self._by_paragraph:
+            line += f"\n{container.margin}"
+        return line + text, end
 
     def _close(self, name: str, end: int, inline: str = "") -> Edit | None:
         """Close the innermost container of this name, and those within it. `inline` replaces a tag in a sentence."""
@@ -227,11 +282,15 @@ class _Rewriter:
         return f"\n{margin}\n{margin}{line}", end
 
     def _write_labels(self, margin: str, end: int) -> Edit:
-        labels = [container.label for container in self._stack if container.label and container.margin is not None]
+        containers = tuple(container for container in self._stack if container.margin is not None)
+        labels = LABEL_SIGN.join(container.label for container in containers if container.label)
+        line = f"{LABEL_SIGN}{len(self.stacks)}{NUMBER_SIGN}{labels}"
+        self.stacks.append(containers)
+
         spaces = _SPACES.match(self._text, end)
         end = spaces.end() if spaces else end
         self._margins_after_tags[end] = margin
-        return MARK + MARK.join(labels) + ("" if self._ends_line(end) else f"\n{margin}"), end
+        return line if self._ends_line(end) else f"{line}\n{margin}", end
 
     def _find_margin(self, position: int) -> str | None:
         """Return the indentation of the block that begins at a position, or None within a sentence."""
@@ -248,3 +307,22 @@ class _Rewriter:
 
     def _ends_line(self, position: int) -> bool:
         return self._text[position : position + 1] in {"", "\n"}
+
+
+def _find_directive_label(kind: str, title: str) -> str:
+    """Return the label of `:::kind title`, whose title may be `Text`, `[Text]{#id}` or `{title="Text"}`."""
+    default = tags.find_label(kind, dict(tags.list_attributes(title)))
+    if title.endswith("}"):
+        title = title.rpartition("{")[0].strip()
+    if title.startswith("[") and title.endswith("]"):
+        title = title[1:-1]
+    return tags.strip_tags(title) or default
+
+
+def _make_tab_group(name: str, source: str, margin: str | None) -> Container:
+    """Return a group with the labels of its tabs: `values={[{label: 'UK', value: 'uk'}]}`, or `items={['UK']}`."""
+    attributes = tags.list_attributes(source)
+    values = [text for key, text in attributes if key == "value"]
+    labels = [text for key, text in attributes if key == "label"]
+    items = [text for key, text in attributes if not key] if "items=" in source else []
+    return Container(name, "", margin, dict(zip(values, labels, strict=False)), next_labels=items[::-1])

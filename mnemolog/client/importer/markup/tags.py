@@ -20,6 +20,12 @@ _ADMONITIONS = frozenset(
     ("note", "tip", "info", "hint", "important", "attention", "caution", "warning", "danger", "error", "deprecated")
 )
 """The kinds that Docusaurus, Sphinx and GitHub show as the title of an admonition without one."""
+_INDEPENDENT = re.compile(
+    r"tab|accordion|details|expand|collaps|toggle|faq|admonition|callout|alert|notice|aside|definition|field|update"
+    r"|^(?:if|ifversion|unless|raw|div|section|columns?|[:/])$",
+    re.IGNORECASE,
+)
+"""In the names of containers that are no steps, such as `TabItem` and `ParamField`. Directives are `:` and `/`."""
 
 
 def find_script_end(text: str, start: int, ending: str) -> int | None:
@@ -41,8 +47,18 @@ def find_label(name: str, attributes: dict[str, str]) -> str:
     """Return the title that a container shows, or else its kind if it is an admonition."""
     titles = [attributes[key] for key in (*_TITLES, *_NAMES) if attributes.get(key)]
     kinds = [name, *(attributes.get(key, "") for key in ("type", "style", "color"))]
-    titles += [kind.capitalize() for kind in kinds if kind.lower() in _ADMONITIONS]
+    titles += [kind.capitalize() for kind in kinds if is_admonition(kind)]
     return titles[0] if titles else ""
+
+
+def is_admonition(name: str) -> bool:
+    """Tell whether a name or a label is only a kind of admonition, such as "Warning"."""
+    return name.lower() in _ADMONITIONS
+
+
+def is_independent(name: str) -> bool:
+    """Tell whether a container of this name is known to make sense without its siblings."""
+    return is_admonition(name) or bool(_INDEPENDENT.search(name))
 
 
 def find_text(attributes: dict[str, str], label: str = "") -> str:

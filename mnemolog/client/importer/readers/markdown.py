@@ -106,7 +106,7 @@ def read_mdx_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterato
     """Yield the notes of a page in MDX. They are the units of a handbook, whose reader knows components."""
     from mnemolog.client.importer.readers.handbook import parse_page  # No other notes pay for the parser.
 
-    for unit in parse_page(lines, is_mdx=True).units:
+    for unit in parse_page(lines, is_mdx=True, by_paragraph=True).units:
         key = f"notes/{hash_text(unit.text)}"
         metadata = {"source": name, ORIGIN: hash_text(origin or name)}
         metadata |= {"section": unit.labels[-1]} if unit.labels else {}

@@ -8,6 +8,8 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 
 from mnemolog.client.importer.fields import (
+    EXPIRY_FIELDS,
+    SPEAKER_CHARACTERS,
     TIME_FIELDS,
     USER_FIELDS,
     Fields,
@@ -19,15 +21,16 @@ from mnemolog.client.importer.fields import (
     guess_user,
     hash_text,
 )
-from mnemolog.client.importer.items import ExportedMemory, Item, RowForms, Skipped
+from mnemolog.client.importer.items import ExportedMemory, Item, RowForm, RowForms, Skipped
 from mnemolog.client.importer.owner_hints import find_owner_hints
-from mnemolog.client.importer.tables import TableRow
+from mnemolog.client.importer.table_rows import RowFields, TableRow
+from mnemolog.domain.notes import SUBJECT
 
-_PARSED_FIELDS = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
+_TEXT_FIELDS = ("memory", "content", "text")
+_PARSED_FIELDS = {"id", "agent_id", "agent", *_TEXT_FIELDS, *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
 _NEVER = "2199-12-31"
 """Databases write a far-future date for "never", and mnemolog stores no expiry beyond this date."""
-_EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 
 
 def accepts(record: Fields) -> bool:
@@ -58,21 +61,52 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 
 def _parse_table_row(row: TableRow, source: Source) -> Item:
+    """Return a row as a user's memory with all its forms, because only the import knows whether it is shared."""
     personal = _parse_memory(row, source)
-    shared = personal if row.shared == row else _parse_memory(row.shared, source)
-    if isinstance(personal, ExportedMemory) and isinstance(shared, ExportedMemory):
-        return replace(personal, forms=RowForms(personal, shared))
-    return personal
+    if not isinstance(personal, ExportedMemory):
+        return personal
+
+    forms = RowForms(
+        RowForm(personal, _list_headings(row.personal)),
+        RowForm(_make_memory(row.with_question.fields, source), _list_headings(row.with_question)),
+        RowForm(_make_memory_with_subject(row, source), _list_headings(row.with_subject)),
+        long_columns=tuple(cell.heading for cell in row.long_cells),
+    )
+    memory = replace(personal, forms=forms)
+    if row.may_be_message:
+        author = find_name(row, "author")[:SPEAKER_CHARACTERS]
+        return Skipped(role=author, cause="unknown role" if author else "unknown form", shared_row=memory)
+    return memory
+
+
+def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:
+    fields, cells, subject = row.with_subject
+    memory = _make_memory(fields, source)
+    # In a subject, a `state` or a `score` is not Mem0's bookkeeping.
+    metadata = {cell.name: cell.value for cell in cells[:-1] if cell.name} | memory.metadata | {SUBJECT: subject}
+
+    key = memory.key
+    if row.long_cells and "id" not in fields:  # Rows that differ only in these cells must not merge.
+        key += "/" + hash_text("\n".join(cell.value for cell in row.long_cells))
+    return replace(memory, key=key, metadata=metadata)
+
+
+def _list_headings(form: RowFields) -> tuple[str, ...]:
+    return tuple(cell.heading or "(unnamed)" for cell in form.cells)
 
 
 def _parse_memory(row: Fields, source: Source) -> Item:
-    """Return a row as a memory, or Skipped if it is inactive or has no text. Further fields become metadata."""
-    text = find_name(row, "memory", "content", "text")
+    """Return a row as a memory, or Skipped if it is inactive or has no text."""
     if row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
         return Skipped(cause="deleted")
-    if not text:
+    if not find_name(row, *_TEXT_FIELDS):
         return Skipped(cause="no text")
+    return _make_memory(row, source)
 
+
+def _make_memory(row: Fields, source: Source) -> ExportedMemory:
+    """Return a row with a text as a memory. Further fields become metadata."""
+    text = find_name(row, *_TEXT_FIELDS)
     metadata = {
         name: value
         for name, value in row.items()
@@ -97,7 +131,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
 
 def _find_expiry(fields: Fields, source: Source) -> str | None:
     """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
-    for name in _EXPIRY_FIELDS:
+    for name in EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
             is_day = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
             if time >= _NEVER:

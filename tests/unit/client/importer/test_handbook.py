@@ -9,7 +9,7 @@ import pytest
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client.importer import ExportedMemory, import_items, read_exports
-from mnemolog.client.importer.readers.handbook import read_units
+from mnemolog.client.importer.readers.handbook import parse_page, read_units
 from mnemolog.domain.sharing import SHARING_IS_OFF
 
 pytestmark = pytest.mark.unit
@@ -48,14 +48,14 @@ def read(page):
         ("# Lunch\n\nAt noon.\n```", ["Lunch: At noon."]),
     ],
 )
-def test_a_unit_is_what_a_reader_needs_whole(page, units):
-    assert read(page) == units
+def test_a_passage_is_what_a_reader_needs_whole(page, units):
+    assert [unit.text for unit in parse_page(page.split("\n"), by_paragraph=True).units] == units
 
 
 def test_each_part_of_a_long_list_has_its_introduction_and_says_that_it_is_incomplete():
     items = [f"{number}. Check the seal of crate {number} and sign for it." for number in range(1, 81)]
     parts = [part.split("\n") for part in read("\n".join(["Before shipping:", *items]))]
-    assert [part[:2] for part in parts] == [["Before shipping:", f"(incomplete: part {n} of 3)"] for n in (1, 2, 3)]
+    assert [part[:2] for part in parts] == [[f"(incomplete: part {n} of 3)", "Before shipping:"] for n in (1, 2, 3)]
     assert [line for part in parts for line in part[2:]] == items
 
 
@@ -112,11 +112,11 @@ def test_a_page_as_people_save_it_gives_the_same_units(memory, tmp_path):
 
 
 def test_a_pin_follows_its_rule_and_a_dry_run_says_the_same(memory, tmp_path):
-    share(memory, tmp_path, shop=f"{REFUND.format(500)}\n\n{LUNCH}")
+    share(memory, tmp_path, shop=REFUND.format(500), office=LUNCH)
     for words in ("500", "Lunch"):
         memory.update(find(memory, words).id, pinned=True)
 
-    preview = share(memory, tmp_path, shop=REFUND.format(75), write=False)
+    preview = share(memory, tmp_path, shop=REFUND.format(75), office="", write=False)
     assert list_texts(memory, pinned=True) == [LUNCH, REFUND.format(500)]
     assert share(memory, tmp_path) == preview
     assert [item.text for item in memory.context("Good morning!", user="ann").items] == [f"shop: {REFUND.format(75)}"]
@@ -158,17 +158,17 @@ def test_an_interrupted_import_loses_no_pin(memory, tmp_path, monkeypatch, call)
 
 @pytest.mark.parametrize("keeps_metadata", [True, False])
 def test_a_tagged_rule_is_retired_and_a_corrected_one_is_named(memory, tmp_path, keeps_metadata):
-    share(memory, tmp_path, shop=f"{REFUND.format(500)}\n\n{LUNCH}")
+    share(memory, tmp_path, shop=REFUND.format(500), office=LUNCH)
     rule = find(memory, "500")
     memory.update(rule.id, metadata={**(rule.metadata if keeps_metadata else {}), "team": "sales"})
     memory.update(find(memory, "Lunch").id, text="Lunch is at one.")
 
-    for page in (f"{REFUND.format(75)}\n\n{LUNCH}", REFUND.format(75)):
-        report = share(memory, tmp_path, shop=page)
+    for page in (LUNCH, ""):
+        report = share(memory, tmp_path, shop=REFUND.format(75), office=page)
         assert list_texts(memory) == ["Lunch is at one.", REFUND.format(75)]
         assert (report.kept, "'Lunch is at one.' was corrected here" in report.notices[0]) == (1, True)
 
-    assert share(memory, tmp_path, shop=f"{REFUND.format(75)}\n\nLunch is at one.").notices == []
+    assert share(memory, tmp_path, office="Lunch is at one.").notices == []
     assert list_texts(memory) == ["Lunch is at one.", REFUND.format(75)]
 
 
@@ -204,7 +204,6 @@ def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_pat
     share_as_released(memory, tmp_path, office=LUNCH, shop=CONDITIONS, leave="---\ntitle: UK\n---\nYou get 30 days.")
     memory.update(find(memory, "Lunch").id, pinned=True)
     memory.update(find(memory, "order").id, pinned=True)
-    memory.retire(find(memory, "photo").id)
     memory.update(find(memory, "30 days").id, text="You get 25 days.")
 
     notices = " ".join(share(memory, tmp_path, write=False).notices)
@@ -212,7 +211,6 @@ def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_pat
         "replaces 2 shared",
         "MNEMOLOG_KEEP_GIVEN",
         "its pin moves",
-        "photo was sent' was retired",
         "25 days",
     ):
         assert words in notices
@@ -222,6 +220,20 @@ def test_the_first_import_after_an_upgrade_says_what_it_replaces(memory, tmp_pat
     assert list_texts(memory, pinned=True) == [CONDITIONS, LUNCH]
     again = share(memory, tmp_path)
     assert (again.new_memories, again.retired, again.kept, len(again.notices)) == (0, 0, 1, 1)
+
+
+def test_a_retired_item_of_an_early_release_does_not_return_within_its_list(memory, tmp_path):
+    share_as_released(memory, tmp_path, shop=CONDITIONS)
+    memory.retire(find(memory, "photo").id)
+    before = list_texts(memory)
+
+    (notice,) = share(memory, tmp_path).notices
+    assert "shop.md is not updated" in notice
+    assert list_texts(memory) == before
+
+    without_photo = CONDITIONS.removesuffix("\n- a photo was sent")
+    share(memory, tmp_path, shop=without_photo)
+    assert list_texts(memory) == [without_photo]
 
 
 def test_the_import_warns_of_a_pinned_list_that_a_context_leaves_out(memory, tmp_path):

@@ -80,7 +80,7 @@ def test_a_label_holds_until_its_container_closes(container, is_mdx):
     ],
 )
 def test_containers_keep_a_rule_whole_and_markup_alone_is_no_unit(page, units):
-    assert read(page) == units
+    assert read(page, by_paragraph=True) == units
 
 
 def test_mdx_is_read_without_its_code():
@@ -170,14 +170,17 @@ def test_a_shared_row_keeps_its_question_and_a_personal_one_its_text(memory, tmp
     assert list_texts(memory, "ann") == ["new", "old", "twice"]
 
 
-def test_the_rows_of_an_earlier_release_get_their_questions_and_keep_their_pins(memory, tmp_path):
+def test_the_rows_of_an_earlier_release_get_their_questions_on_request_and_keep_their_pins(memory, tmp_path):
     (tmp_path / "faq.csv").write_text("id,question,text\n,Dogs?,Yes.\n,Pool?,Yes.\n,Cats?,No.\nq4,Bar?,At six.")
     import_items(memory, [replace(row, forms=None) for row in read_exports([tmp_path])], user=SHARED)
     for entry in memory.list(user=SHARED):
         memory.retire(entry.id) if entry.text == "No." else memory.update(entry.id, pinned=True)
 
-    preview = bring(memory, tmp_path, {}, write=False)
-    assert bring(memory, tmp_path, {}) == preview
+    assert "--new-form" in bring(memory, tmp_path, {}).notices[0]
+    assert list_texts(memory) == list_texts(memory, pinned=True) == ["At six.", "Yes."]
+
+    preview = bring(memory, tmp_path, {}, write=False, new_form=True)
+    assert bring(memory, tmp_path, {}, new_form=True) == preview
     assert "its pin moves" in " ".join(preview.notices)
     assert list_texts(memory) == list_texts(memory, pinned=True) == ["Bar?: At six.", "Dogs?: Yes.", "Pool?: Yes."]
     again = bring(memory, tmp_path, {})
@@ -271,7 +274,7 @@ def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
     ],
 )
 def test_a_hidden_element_or_a_link_to_a_subpage_is_no_unit(hidden):
-    assert read(f"Ten.\n\n{hidden}\n\nAsk.") == ["Ten.", "Ask."]
+    assert read(f"Ten.\n\n{hidden}\n\nAsk.") == ["Ten.\n\nAsk."]
 
 
 @pytest.mark.parametrize(
@@ -282,7 +285,7 @@ def test_an_element_that_only_seems_hidden_stays(tag):
 
 
 def test_pages_of_the_same_title_begin_with_their_folders(memory, tmp_path):
-    bring(memory, tmp_path, {"hr/Germany/leave.md": "# Leave\n30.\n\nFax us."})
+    bring(memory, tmp_path, {"hr/Germany/leave.md": "# Leave\n30.\n## Forms\nFax us."})
     for entry in memory.list(user=SHARED):
         memory.retire(entry.id) if "Fax" in entry.text else memory.update(entry.id, pinned=True)
 

@@ -1,0 +1,63 @@
+"""Put the code in shortcodes into fences, so that nothing in it is read as Markdown.
+
+{{< snippet lang="bash" >}}
+# a comment, and no heading
+{{< /snippet >}}
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+
+from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
+
+_TAG = re.compile(r"\{(?:%-?|\{[<%]) *+(?P<closes>/ ?|end)?(?P<name>[\w./-]++)(?P<attributes>[^{}]*+)(?<=[%>])\}\}?")
+"""`{{< code lang="go" >}}` and `{{< /code >}}` of Hugo, or `{% codeblock %}` and `{% endcodeblock %}` of Liquid."""
+_LANGUAGE = re.compile(r"""\b(?:(?:code)?lang(?:uage)?|syntax) ?[=:] ?["']?([\w+#-]++)""")
+_HUMAN_LANGUAGE = re.compile(r"(?!sh|js|ts|go|py|rb|rs|kt|md|tf)[a-z]{2}(?:[-_]\w++)?")
+"""`de` or `pt-BR`, but not the short name of a programming language."""
+_CODE_NAME = re.compile(r"code(?:[-_]?block)?|highlight|terminal|console|shell|command", re.IGNORECASE)
+_MAX_INNER_TAGS = 20
+_MAX_INDENT = 80
+
+
+def fence_code(text: str) -> str:
+    """Return a page with a fence inside each shortcode that has code. The tags stay, as they may have a label."""
+    return rewrite_prose(text, _TAG, _fence_content)
+
+
+def _fence_content(opening: re.Match[str]) -> Edit | None:
+    closing = _find_closing(opening) if _opens_code(opening) else None
+    if closing is None:
+        return None
+    code = opening.string[opening.end() : closing.start()]
+    if "\n" not in code or "```" in code or "~~~" in code:
+        return None
+
+    indent = opening.string[max(opening.start() - _MAX_INDENT, 0) : opening.start()].rpartition("\n")[2]
+    if indent.strip():
+        return None
+
+    # Within a list's item, the code may be indented less than its tag.
+    lines = [line.removeprefix(indent) for line in code.rstrip().lstrip("\n").split("\n")]
+    return f"\n{indent}".join([opening[0], "```", *lines, "```", closing[0]]), closing.end()
+
+
+def _opens_code(tag: re.Match[str]) -> bool:
+    if tag["closes"]:
+        return False
+    if _CODE_NAME.fullmatch(tag["name"]):
+        return True
+    language = _LANGUAGE.search(tag["attributes"])
+    return language is not None and not _HUMAN_LANGUAGE.fullmatch(language[1])
+
+
+def _find_closing(opening: re.Match[str]) -> re.Match[str] | None:
+    """Return the tag that closes a shortcode, or None if it has no content or has containers, such as tabs."""
+    for tag in islice(_TAG.finditer(opening.string, opening.end()), _MAX_INNER_TAGS):
+        if tag["name"] == opening["name"]:
+            return tag if tag["closes"] else None
+        if tag["closes"]:
+            return None
+    return None

@@ -1,0 +1,47 @@
+"""Collect the pages of a shared handbook, which can be stored only when all of them are read."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from mnemolog.client.importer.items import ORIGIN, ExportedMemory, Page, Skipped
+from mnemolog.client.importer.readers import markdown
+from mnemolog.client.importer.target import Target
+from mnemolog.domain.sharing import SHARED
+
+
+class SharedPages:
+    """The pages of an import, each with the items that have reached the writer."""
+
+    def __init__(self) -> None:
+        self._items: dict[Page, list[ExportedMemory]] = {}
+
+    def add(self, page: Page, item: ExportedMemory | Skipped) -> None:
+        """Collect a page, with one of its paragraphs or list items, or with the sign that it has none."""
+        items = self._items.setdefault(page, [])
+        if isinstance(item, ExportedMemory):
+            items.append(item)
+
+    def take_altered(self, damaged_origins: Collection[str]) -> list[ExportedMemory]:
+        """Remove the pages whose items a program has changed or filtered, and return those items.
+
+        Reading such a page again would share what the program has left out.
+        """
+        altered: list[ExportedMemory] = []
+        for page, items in list(self._items.items()):
+            read = markdown.read_mdx_notes if page.is_mdx else markdown.read_notes
+            originals = [
+                replace(item, user=SHARED, metadata=item.metadata | {ORIGIN: page.origin})
+                for item in read(page.lines, page.source)
+            ]
+            if items != originals and page.origin not in damaged_origins:
+                altered += markdown.hide_comments(self._items.pop(page), page.lines)
+        return altered
+
+    def write(self, target: Target, agent: str, damaged_origins: Collection[str], *, new_form: bool) -> None:
+        """Make an agent's shared memories equal to the pages."""
+        if self._items:
+            from mnemolog.client.importer.handbook_writer import write_handbook  # No other import pays for the parser.
+
+            write_handbook(target, agent, self._items, damaged_origins, new_form=new_form)

@@ -1,0 +1,83 @@
+"""The shared memories that earlier imports have made of pages, and the metadata by which they are recognized."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from mnemolog.client.importer.fields import hash_text
+from mnemolog.client.importer.items import ORIGIN
+from mnemolog.client.importer.target import RETIRED_BY_IMPORT, Target
+from mnemolog.client.models import Entry
+from mnemolog.domain.sharing import SHARED
+
+FOLDERS = "folders"
+"""Metadata of a unit: its page's `folders`, joined by spaces. Release 0.5.0 did not store it."""
+FOLDER_LABEL = "folder_label"
+"""Metadata of a unit: the folder with which it begins. A page keeps it if it is later imported alone."""
+FORM = "form"
+"""Metadata of a unit: how its page was divided. Releases up to 0.6.0 did not store it."""
+BY_PARAGRAPH = 2
+BY_SECTION = 3
+_KEY_PREFIX = "notes/"
+_HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", ORIGIN, FOLDERS, FORM)}
+
+
+class StoredUnits:
+    """An agent's shared memories before an import: the `current` ones, and the `retired` ones.
+
+    `imported` are the current ones that came from pages. `retired_by_hand` were not retired by an import.
+    """
+
+    def __init__(self, target: Target, agent: str) -> None:
+        self._target = target
+        self.current = [self._recover_origin(entry) for entry in target.list_memories(user=SHARED, agent=agent)]
+        self.imported = list(filter(is_from_page, self.current))
+        self.retired = list(target.list_memories(user=SHARED, agent=agent, retired=True))
+        self.retired_by_hand = [
+            self._recover_origin(entry) for entry in self.retired if RETIRED_BY_IMPORT not in entry.metadata
+        ]
+
+    def recover_text(self, entry: Entry) -> Entry:
+        """Return a memory with the text that it was imported with."""
+        if not is_reworded(entry) or self._target.memory is None:
+            return entry
+        for version in self._target.memory.history(entry.id):
+            if version.text and make_key(version.text) == entry.key:
+                return replace(entry, text=version.text)
+        return entry
+
+    def _recover_origin(self, entry: Entry) -> Entry:
+        """Return a memory with its file, which only its history knows if a tag has replaced its metadata."""
+        if ORIGIN in entry.metadata or not _has_unit_key(entry) or self._target.memory is None:
+            return entry
+
+        lost = {}
+        for version in self._target.memory.history(entry.id):
+            for change in version.changes:
+                if change["field"] in _HISTORY_FIELDS and "after" in change:
+                    lost[_HISTORY_FIELDS[change["field"]]] = change["after"]
+        return replace(entry, metadata={**lost, **entry.metadata})
+
+
+def make_key(text: str) -> str:
+    """Return the key of a unit's memory."""
+    return _KEY_PREFIX + hash_text(text)
+
+
+def is_from_page(entry: Entry) -> bool:
+    """Tell whether a memory was imported from a page."""
+    return ORIGIN in entry.metadata and _has_unit_key(entry)
+
+
+def is_reworded(entry: Entry) -> bool:
+    """Tell whether a memory has another text than it was imported with."""
+    return make_key(entry.text) != entry.key
+
+
+def list_folders(entry: Entry) -> list[str]:
+    """Return the digests of the folders around a memory's page, innermost first."""
+    return str(entry.metadata.get(FOLDERS, "")).split()
+
+
+def _has_unit_key(entry: Entry) -> bool:
+    return (entry.key or "").startswith(_KEY_PREFIX)

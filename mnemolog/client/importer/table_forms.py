@@ -1,0 +1,154 @@
+"""Choose the form in which the rows of each shared table are stored (see `RowForms`).
+
+A table that an earlier release has imported keeps its form, also for its new rows and after it has moved. Its other
+columns were not shared then, and may not be meant for everybody. Only `new_form` shares them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+from mnemolog.client.importer.fields import hash_text
+from mnemolog.client.importer.items import TABLE, ExportedMemory, RowForm, RowForms
+from mnemolog.client.importer.table_rows import SUBJECT_CHARACTERS
+from mnemolog.client.importer.target import IMPORTED_VERSION, RETIRED_BY_IMPORT, Target, is_changed_here
+from mnemolog.client.models import Entry
+from mnemolog.domain.notes import SUBJECT
+from mnemolog.domain.sharing import SHARED
+
+_FormName = Literal["personal", "with_question", "with_subject"]
+
+
+class SharedRow(NamedTuple):
+    """A row as it has reached the writer, and its forms as they were read."""
+
+    item: ExportedMemory
+    forms: RowForms
+
+    def get_form(self, name: _FormName) -> RowForm:
+        """Return one of the forms, or only the item if a program has changed or removed what that is made of."""
+        item, original = self.item, self.forms.personal.memory
+        has_all_cells = all(item.metadata.get(column) == value for column, value in original.metadata.items())
+        if item.text != original.text or not has_all_cells:
+            return RowForm(item, self.forms.personal.columns)
+
+        memory, columns = getattr(self.forms, name)
+        added = {column: value for column, value in item.metadata.items() if column not in original.metadata}
+        key = memory.key if item.key == original.key else item.key
+        return RowForm(replace(item, key=key, text=memory.text, metadata=memory.metadata | added), columns)
+
+
+class ChosenRow(NamedTuple):
+    """A row's `memory`, and the `former` form in which it is stored, or else the same memory.
+
+    It `is_tracked` with its table, so that a new answer replaces it, unless it keeps the form of release 0.6.0.
+    """
+
+    memory: ExportedMemory
+    former: ExportedMemory
+    is_tracked: bool
+
+
+class TableForms:
+    """Recognizes the tables of earlier imports among an agent's shared memories."""
+
+    def __init__(self, target: Target, agent: str, *, new_form: bool) -> None:
+        self._report = target.report
+        self._new_form = new_form
+        self._subjects_by_key: dict[str, str] = {}
+
+        retired = target.list_memories(user=SHARED, agent=agent, retired=True)
+        entries = [entry for entry in retired if RETIRED_BY_IMPORT not in entry.metadata]
+        entries += target.list_memories(user=SHARED, agent=agent)
+        self._entries = {entry.key: entry for entry in entries}
+        self._tables = {str(entry.metadata.get(TABLE)) for entry in entries}
+        self._tables_with_subjects = {str(entry.metadata.get(TABLE)) for entry in entries if SUBJECT in entry.metadata}
+
+    def choose(self, rows: Sequence[SharedRow]) -> Iterator[ChosenRow]:
+        """Yield the rows of one table in its form, and report the columns that are shared."""
+        form = "with_subject" if self._new_form else self._find_stored_form(rows)
+        self._report_columns(rows, form)
+        for row in rows:
+            memory = self._separate_ids(row.get_form(form).memory)
+            yield ChosenRow(memory, self._find_former(row, memory), is_tracked=form != "personal")
+
+    def _find_stored_form(self, rows: Sequence[SharedRow]) -> _FormName:
+        table = rows[0].item.table
+        if table in self._tables_with_subjects:
+            return "with_subject"
+        if table in self._tables:
+            return "with_question"
+
+        # The file is new, has moved, or was imported before paths were stored. Only its rows can tell.
+        stored_forms = {self._find_row_form(row) for row in rows}
+        newest_first: tuple[_FormName, ...] = ("with_subject", "with_question", "personal")
+        return next((form for form in newest_first if form in stored_forms), "with_subject")
+
+    def _find_row_form(self, row: SharedRow) -> _FormName | None:
+        """Return the form in which a row is stored, if it is."""
+        entry = self._entries.get(row.get_form("with_subject").memory.key)
+        if entry and SUBJECT in entry.metadata:
+            return "with_subject"
+
+        with_question = row.get_form("with_question").memory
+        entry = self._find_earlier_entry(with_question)
+        if entry and (TABLE in entry.metadata or with_question.key != row.item.key):
+            return "with_question"
+        return "personal" if self._find_earlier_entry(row.item) else None
+
+    def _find_earlier_entry(self, memory: ExportedMemory) -> Entry | None:
+        """Return the stored memory that is this form of a row. The mere "Yes." of another table is not."""
+        entry = self._entries.get(memory.key)
+        if entry is None or SUBJECT in entry.metadata:
+            return None
+
+        table = entry.metadata.get(TABLE)
+        if table == memory.table or (table is None and is_changed_here(entry)):  # A tag may have replaced the metadata.
+            return entry
+        stored_columns = entry.metadata.keys() - {TABLE, IMPORTED_VERSION}
+        if table is None and stored_columns <= memory.metadata.keys():
+            return entry
+        shares_cell = any(entry.metadata[column] == memory.metadata.get(column) for column in stored_columns)
+        return entry if shares_cell or not stored_columns else None
+
+    def _find_former(self, row: SharedRow, memory: ExportedMemory) -> ExportedMemory:
+        """Return the earlier form in which a row is stored, or else `memory`."""
+        edited = memory
+        for former in (row.get_form("with_question").memory, row.item):
+            entry = self._find_earlier_entry(former)
+            if entry is None or former.text == memory.text:
+                continue
+            if entry.text == former.text:
+                return former
+            edited = former
+        return edited
+
+    def _separate_ids(self, memory: ExportedMemory) -> ExportedMemory:
+        """Give a row a key of its own if a row with another subject has its id, as translations of an FAQ do."""
+        subject = memory.metadata.get(SUBJECT)
+        if subject is None:
+            return memory
+        own_key = f"{memory.key}/{hash_text(subject)}"
+        if own_key in self._entries or self._subjects_by_key.setdefault(memory.key, subject) != subject:
+            return replace(memory, key=own_key)
+        return memory
+
+    def _report_columns(self, rows: Sequence[SharedRow], form: _FormName) -> None:
+        name = rows[0].item.table_name
+        shared = _list_columns(rows, form)
+        self._report.add_shared_columns(name, shared)
+
+        if unshared := [column for column in _list_columns(rows, "with_subject") if column not in shared]:
+            self._report.add_earlier_forms([name], f"also share {', '.join(map(repr, unshared))}")
+        if form == "with_subject":
+            for column in dict.fromkeys(column for row in rows for column in row.forms.long_columns):
+                self._report.notices.append(
+                    f"{name}: cells of over {SUBJECT_CHARACTERS} characters in the column {column!r} are only metadata."
+                    " To share them, rename the column to `question` or `title`"
+                )
+
+
+def _list_columns(rows: Sequence[SharedRow], form: _FormName) -> list[str]:
+    return list(dict.fromkeys(column for row in rows for column in row.get_form(form).columns))

@@ -1,0 +1,125 @@
+"""Turn the cells of a table's row into the fields of a message or a memory.
+
+A shared row is recalled alone, so its text begins with its *subject*: the short cells before the text, under their
+columns' names. A title or a question needs no name, and may also follow the text.
+
+    Country,Question,Answer,Owner
+    Peru,Dogs?,Yes.,Ann             ->  Country: Peru / Dogs?: Yes.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from mnemolog.client.importer.fields import EXPIRY_FIELDS, MORE_USER_FIELDS, TEXT_FIELDS, USER_FIELDS
+from mnemolog.domain.notes import LABEL_COLUMNS
+
+_MEMORY_FIELDS = ("memory", "fact", "note")
+_ANSWER_FIELDS = ("answer", "answers")
+TEXT_COLUMNS = (*_MEMORY_FIELDS, *TEXT_FIELDS, *_ANSWER_FIELDS)
+"""A user's memory is known by its text, so this order must stay."""
+_SHARED_TEXT_COLUMNS = ("memory", "fact", *_ANSWER_FIELDS, *TEXT_FIELDS, "note")
+_PARSED_COLUMNS = frozenset((*USER_FIELDS, *MORE_USER_FIELDS, *EXPIRY_FIELDS, "agent", "agent_id", "metadata"))
+_BOOKKEEPING_COLUMN = re.compile(
+    r"(?:question_|faq_|row_|uu)?id|#|n[or]\.?|row|index|hash|timestamp|ts|unnamed:_0"
+    r"|(?:last_|date_)?(?:created?|updated?|edited|modified)(?:_(?:at|on|by|time|date))?"
+)
+"""`id`, `No.` or `last_edited_time`. These change without the subject, which identifies a row in a later import."""
+SUBJECT_CHARACTERS = 300
+
+
+class Cell(NamedTuple):
+    """A cell's `value`, with its column's `heading` as it is written ("First Name") and as a `name` (`first_name`)."""
+
+    name: str
+    heading: str
+    value: str
+
+
+class RowFields(NamedTuple):
+    """A row's `fields`, in which `memory` is the `subject` and the text. It is made of the `cells`."""
+
+    fields: dict[str, Any]
+    cells: Sequence[Cell]
+    subject: str = ""
+
+
+class TableRow(dict[str, Any]):
+    """The fields of a row as a user's memory, and all its forms (see `RowForms`).
+
+    `long_cells` precede the text, but are too long for a subject. A row that `may_be_message` has an author.
+    """
+
+    personal: RowFields
+    with_question: RowFields
+    with_subject: RowFields
+    long_cells: Sequence[Cell]
+    may_be_message: bool = False
+
+
+def parse_memory_row(cells: Sequence[Cell]) -> dict[str, Any]:
+    """Return a row with its text as `memory`: a `TableRow`, unless it has no text."""
+    filled = [cell for cell in cells if cell.value]
+    text = _find_cell(filled, _SHARED_TEXT_COLUMNS)
+    if text is None:
+        return parse_row(cells)
+
+    by_name = {cell.name: cell for cell in filled}
+    questions = [by_name[name] for name in LABEL_COLUMNS if name in by_name]
+    with_question = _make_fields(cells, text, questions)
+
+    personal = with_question
+    personal_text = _find_cell(cells, (*_MEMORY_FIELDS, *TEXT_FIELDS))
+    if personal_text and personal_text.value:
+        personal = _make_fields(cells, personal_text, [])
+
+    preceding = list(filter(_may_be_subject, filled[: filled.index(text)]))
+    short_cells = [cell for cell in preceding if len(cell.value) <= SUBJECT_CHARACTERS]
+
+    row = TableRow(personal.fields)
+    row.personal = personal
+    row.with_question = with_question
+    row.with_subject = _make_fields(cells, text, [*short_cells, *questions])
+    row.long_cells = [cell for cell in preceding if len(cell.value) > SUBJECT_CHARACTERS]
+    return row
+
+
+def _find_cell(cells: Sequence[Cell], preferred_names: Sequence[str]) -> Cell | None:
+    return next((cell for name in preferred_names for cell in cells if cell.name == name), None)
+
+
+def _may_be_subject(cell: Cell) -> bool:
+    if not cell.name:  # pandas and R write the numbers of the rows under an empty heading.
+        return not cell.value.isdigit()
+    return not (cell.name in LABEL_COLUMNS or cell.name in _PARSED_COLUMNS or _BOOKKEEPING_COLUMN.fullmatch(cell.name))
+
+
+def _make_fields(cells: Sequence[Cell], text: Cell, subject_cells: Sequence[Cell]) -> RowFields:
+    fields = parse_row([cell._replace(name="memory") if cell is text else cell for cell in cells])
+    subject = " / ".join(dict.fromkeys(map(_name_cell, subject_cells)))
+    if subject:
+        fields["memory"] = f"{subject}: {fields['memory']}"
+    return RowFields(fields, [*subject_cells, text], subject)
+
+
+def _name_cell(cell: Cell) -> str:
+    if cell.name in LABEL_COLUMNS or not cell.heading:
+        return cell.value
+    return f"{cell.heading.rstrip(':')}: {' '.join(cell.value.split())}"
+
+
+def parse_row(cells: Sequence[Cell]) -> dict[str, Any]:
+    """Return the filled cells by the names of their columns."""
+    row: dict[str, Any] = {cell.name: cell.value for cell in cells if cell.name and cell.value}
+    if "memory" in row and row.get("id", "").isdigit():
+        del row["id"]  # every table has a row 1, so the text identifies the memory
+    if "date" in row and "time" in row:
+        row["time"] = f"{row.pop('date')} {row['time']}"
+    for name in row.keys() & {"metadata", "categories", "tags"}:
+        with suppress(ValueError, RecursionError):
+            row[name] = json.loads(row[name])
+    return row

@@ -1,0 +1,167 @@
+"""Place each block of a page under its headings and in its containers.
+
+1. A heading ends with its container. Only the page's title, and a heading that a `<div>` merely wraps, outlast theirs.
+2. What is under a heading, or in a tab or the like, is read alone.
+3. Several components of an unknown name may be steps, so they are read together, in their order.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+from typing import Literal
+
+from markdown_it.tree import SyntaxTreeNode as Node
+
+from mnemolog.client.importer.markup import tags
+from mnemolog.client.importer.markup.blocks import Block, make_paragraph, render
+from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS, Container
+from mnemolog.client.importer.markup.numbering import is_question, number_title
+
+_ANCHOR = re.compile(r"\\?\{:? ?#[^{}]*+\}$")
+"""`{#leave}` after a heading."""
+
+
+@dataclass(slots=True, eq=False)
+class Scope:
+    """A heading of some `level`, a step, or a container's label. If it `is_apart`, its blocks join no others."""
+
+    text: str
+    kind: Literal["heading", "step", "label"]
+    is_apart: bool = False
+    level: int = 0
+
+
+Path = tuple[Scope, ...]
+"""The scopes around a block, outermost first."""
+
+
+@dataclass(slots=True)
+class _Frame:
+    """An open container, and the current `path` in it. Its headings cannot replace the first `fixed` scopes."""
+
+    container: Container
+    path: Path = ()
+    fixed: int = 0
+    is_in_sequence: bool = False
+    step_level: int = 0
+    step_count: int = 0
+
+
+def place_blocks(blocks: Sequence[Block], title: Block | None) -> Iterator[tuple[Path, Node]]:
+    """Yield each block that is no heading, after its path. `title` is the heading of the whole page, if any."""
+    outline = _Outline(blocks)
+    for block, following in zip_longest(blocks, blocks[1:]):
+        outline.enter(() if block is title else _list_containers(block, following))
+        node = outline.add_heading(block, following) if block.node.type == "heading" else block.node
+        if node is not None:
+            yield outline.path, node
+
+
+def read_heading(heading: Node) -> tuple[int, str]:
+    """Return a heading's level and text."""
+    return int(heading.tag[1]), _ANCHOR.sub("", render(heading)).rstrip(" :\uff1a")[:LABEL_CHARACTERS]
+
+
+def is_lone_sentence(heading: Block, following: Block | None) -> bool:
+    """Tell whether a heading has nothing under it and says something itself, as `## Never share a key` does."""
+    level, name = read_heading(heading.node)
+    return _is_bare(heading, following) and level > 1 and (" " in name or not name.isascii())
+
+
+def find_common_path(paths: Sequence[Path]) -> Path:
+    """Return the scopes with which all of the paths begin."""
+    common = paths[0]
+    for path in paths:
+        while path[: len(common)] != common:
+            common = common[:-1]
+    return common
+
+
+def _is_bare(heading: Block, following: Block | None) -> bool:
+    return following is None or (following.node.type == "heading" and following.node.tag <= heading.node.tag)
+
+
+def _list_containers(block: Block, following: Block | None) -> tuple[Container, ...]:
+    """Return a block's containers, without those that only style a heading: `<div align="center">## Leave</div>`."""
+    containers = block.containers
+    if block.node.type == "heading" and following is not None:
+        while containers and containers[-1].name == "div" and containers[-1] not in following.containers:
+            containers = containers[:-1]
+    return containers
+
+
+class _Outline:
+    """The open containers and headings, while a page is read from top to bottom."""
+
+    def __init__(self, blocks: Sequence[Block]) -> None:
+        containers = {container for block in blocks for container in block.containers}
+        self._name_counts = Counter(container.name for container in containers)
+        self._frames = [_Frame(Container("page", ""))]
+
+    @property
+    def path(self) -> Path:
+        return self._frames[-1].path
+
+    def enter(self, containers: Sequence[Container]) -> None:
+        """Close and open containers, so that just these are open."""
+        for depth, container in enumerate(containers, 1):
+            if depth == len(self._frames) or self._frames[depth].container is not container:
+                self._frames[depth:] = [self._open(container, self._frames[depth - 1])]
+        del self._frames[len(containers) + 1 :]
+
+    def _open(self, container: Container, outer: _Frame) -> _Frame:
+        label = container.label
+        is_unknown = not tags.is_independent(container.name) and not is_question(label)
+        may_be_step = container.is_step or (is_unknown and self._name_counts[container.name] > 1)
+        is_in_sequence = outer.is_in_sequence or may_be_step or container.has_steps
+
+        path = outer.path
+        if container.is_step:
+            path += (Scope(label, "step"),)
+        elif label:
+            is_apart = not (may_be_step or is_in_step(path) or tags.is_admonition(label))
+            path += (Scope(label, "label", is_apart),)
+        return _Frame(container, path, len(path) if is_in_sequence else outer.fixed, is_in_sequence)
+
+    def add_heading(self, heading: Block, following: Block | None) -> Node | None:
+        """Begin a heading's scope. Return a paragraph instead if the heading heads nothing."""
+        frame = self._frames[-1]
+        level, name = read_heading(heading.node)
+        if level == 1 and frame.container.may_be_code:
+            return make_paragraph(f"# {render(heading.node)}")
+
+        kept_scopes = [scope for scope in frame.path[frame.fixed :] if scope.level < level]
+        frame.path = (*frame.path[: frame.fixed], *kept_scopes)
+
+        scope = Scope(name, "heading", is_apart=not frame.is_in_sequence, level=level)
+        if frame.container.has_steps and frame.step_level in {0, level}:  # Nextra: <Steps> ### Install ### Run </Steps>
+            frame.step_level = level
+            frame.step_count += 1
+            scope = Scope(number_title(frame.step_count, name), "step", level=level)
+
+        if self._heads_nothing(heading, following):
+            return make_paragraph(scope.text)
+        if name:
+            frame.path += (scope,)
+        return None
+
+    def _heads_nothing(self, heading: Block, following: Block | None) -> bool:
+        depth = len(self._frames) - 1
+        if following is None:
+            return depth > 0 or is_lone_sentence(heading, following)
+        if following.containers[:depth] != heading.containers[:depth]:
+            return True
+        if any(not tags.is_independent(container.name) for container in following.containers[depth:]):
+            return False  # The headings of steps may have any level.
+        if self._frames[-1].is_in_sequence:
+            return _is_bare(heading, following)
+        return is_lone_sentence(heading, following)
+
+
+def is_in_step(path: Path) -> bool:
+    """Tell whether a path leads into a step of a component."""
+    return any(scope.kind == "step" for scope in path)

@@ -1,0 +1,173 @@
+"""Join the blocks that cannot be read apart into passages.
+
+1. A list, a table or code stays with the paragraph before it. A numbered list keeps what interrupts it.
+2. A question, a bold label, or a paragraph that ends in a colon stays with what follows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from markdown_it.tree import SyntaxTreeNode as Node
+
+from mnemolog.client.importer.markup.blocks import Block, find_first_step, list_pieces
+from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS
+from mnemolog.client.importer.units.unit import ONE_ROW, name_part
+
+_INTRODUCES = re.compile(r"[:\uff1a?\uff1f][*_]*$|^[*_]*Q[:.]|^\*\*[^*]+\*\*$")
+"""Such as "Send these:", "Who pays?", "Q: Tell me more." and "**Hotels**"."""
+_MARKUP = re.compile(
+    r"!\[\[[^\[\]]*+\]\]|!\[[^\[\]]*+\](?:\[[^\[\]]*+\])?(?:\([^()]*+\))?|\]\([^()]*+\)|</?[a-z][\w-]*+(?:[\s/][^<>]*+)?>"
+    r"|\{(?:[{%]| ?[:.#])[^{}]*+\}|\[_?toc_?\]|&nbsp;|^\^[\w-]++$|^--8<--.*|[\s!-/:-@\[-`{-~\u2010-\u2027]",
+    re.IGNORECASE,
+)
+"""An embedded file, an image, a link's address, a tag, `{: .wide}`, `[TOC]`, a block's id, a snippet, punctuation."""
+_SUBPAGE = re.compile(r"\A\[[^\[\]]*+\]\([^\s:]*%20[0-9a-f]{32}\.(?:md|csv)\)")
+"""What Notion exports in the place of a subpage. It matches that page's questions, and answers none."""
+PART_CHARACTERS = 1_500
+"""With its headings, a part fits into half of the default budget."""
+
+
+@dataclass(slots=True, eq=False)
+class Passage:
+    """A `lead`, and the items, rows or code that it introduces. `next_step` is the number that would go on its list."""
+
+    lead: str = ""
+    pieces: list[str] = field(default_factory=list)
+    is_table: bool = False
+    next_step: int | None = None
+    labels: tuple[str, ...] = ()
+
+    @property
+    def introduces(self) -> bool:
+        """Whether the passage is only a lead that needs what follows."""
+        is_short = not self.pieces and len(self.lead) < PART_CHARACTERS
+        return is_short and bool(_INTRODUCES.search(self.lead.rpartition("\n\n")[2]))
+
+    def list_bodies(self) -> list[str]:
+        """Return the passage as the bodies of one or more units."""
+        if self.is_table:
+            return self._list_rows()
+
+        parts = self.split()
+        bodies = []
+        for number, (lead, *pieces) in enumerate(parts, 1):
+            lines = [lead, name_part(number, len(parts)), *pieces]
+            bodies.append("\n".join(filter(None, lines)))
+        return bodies
+
+    def _list_rows(self) -> list[str]:
+        if len(self.lead) > LABEL_CHARACTERS:
+            return [self.lead, *(f"{ONE_ROW} {row}" for row in self.pieces)]
+        return [f"{self.lead} {ONE_ROW} {row}".strip() for row in self.pieces]
+
+    def split(self) -> list[list[str]]:
+        """Divide a long passage between its pieces. Each part begins with the lead, or with the end of a long lead."""
+        short_lead = self.lead if len(self.lead) <= LABEL_CHARACTERS else f"…{self.lead[-LABEL_CHARACTERS:]}"
+        parts = [[self.lead]]
+        size = len(self.lead)
+        for index, piece in enumerate(self.pieces):
+            size += len(piece)
+            if index > 0 and size > PART_CHARACTERS:
+                parts.append([short_lead])
+                size = len(short_lead) + len(piece)
+            parts[-1].append(piece)
+        return parts
+
+
+def has_text(body: str) -> bool:
+    """Tell whether a text has more than markup."""
+    return "`" in body or bool(_MARKUP.sub("", body))
+
+
+def is_content(body: str) -> bool:
+    """Tell whether a text can answer a question, which neither markup nor a link to a subpage can."""
+    return has_text(body) and not _SUBPAGE.fullmatch(body)
+
+
+def is_within(labels: tuple[str, ...], outer: tuple[str, ...]) -> bool:
+    """Tell whether the containers with these labels are the `outer` ones, or lie within them."""
+    return labels[: len(outer)] == outer
+
+
+def join_blocks(blocks: Sequence[Block]) -> list[Passage]:
+    """Group the blocks of a section into passages."""
+    passages: list[Passage] = []
+    open_lists: dict[tuple[str, ...], int] = {}  # the index of the latest numbered list in each open container
+    for labels, node, _ in blocks:
+        pieces = list_pieces(node)
+        if not any(pieces):
+            continue
+
+        first_step = find_first_step(node)
+        open_lists = {outer: index for outer, index in open_lists.items() if is_within(labels, outer)}
+        list_index = open_lists.get(labels)
+        if list_index is not None and first_step == passages[list_index].next_step:
+            _continue_list(passages[list_index], passages[list_index + 1 :], pieces)
+            del passages[list_index + 1 :]
+        elif not passages or passages[-1].labels != labels or not _extend_passage(passages[-1], node, pieces):
+            passages.append(_begin_passage(node, pieces, labels))
+
+        if first_step is not None:
+            open_lists[labels] = len(passages) - 1
+            passages[-1].next_step = first_step + len(pieces)
+    return passages
+
+
+def _begin_passage(node: Node, pieces: list[str], labels: tuple[str, ...]) -> Passage:
+    if node.type == "table" or node.type.endswith("_list"):
+        return Passage(pieces=pieces, is_table=node.type == "table", labels=labels)
+    return Passage(lead=pieces[0], labels=labels)
+
+
+def _continue_list(steps: Passage, interruptions: Sequence[Passage], next_items: list[str]) -> None:
+    """Add further items to a numbered list. What has interrupted the list becomes part of the item before."""
+    lines = [steps.pieces.pop()]
+    for passage in interruptions:
+        inner_labels = passage.labels[len(steps.labels) :]
+        lines += [": ".join([*inner_labels, body]) for body in passage.list_bodies()]
+    steps.pieces += ["\n".join(lines), *next_items]
+
+
+def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
+    """Add a block to the passage before it if it belongs there, and return whether it does."""
+    is_list = block.type.endswith("_list")
+    is_code = block.type in {"fence", "code_block"}
+    if passage.is_table:
+        return False
+
+    if passage.pieces and is_code:
+        passage.pieces[-1] += f"\n{pieces[0]}"
+    elif is_list or is_code:  # Markdown begins a new list at another bullet, or after a comment. A reader sees one.
+        passage.pieces += pieces
+    elif passage.pieces:
+        return False
+    elif block.type == "table":
+        passage.pieces = pieces
+        passage.is_table = True
+    elif passage.introduces:
+        passage.lead += f"\n\n{pieces[0]}"
+    else:
+        return False
+    return True
+
+
+def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
+    """Move a lead that introduces containers, such as a group of tabs, to the beginning of each of them."""
+    joined: list[Passage] = []
+    introduction = None
+    for passage in passages:
+        if (
+            not introduction
+            or passage.labels == introduction.labels
+            or not is_within(passage.labels, introduction.labels)
+        ):
+            introduction = passage if passage.introduces else None
+        elif not is_within(joined[-1].labels, passage.labels):
+            passage.lead = f"{introduction.lead}\n\n{passage.lead}".strip()
+            if joined[-1] is introduction:
+                joined.pop()
+        joined.append(passage)
+    return joined

@@ -1,0 +1,110 @@
+"""Find the passages that belong to one procedure.
+
+Steps are known by counting up from 1, whether they are list items, paragraphs, headings or labels. All that is between
+two steps belongs to their procedure, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import NamedTuple
+
+from mnemolog.client.importer.markup.numbering import StepNumber, find_step_number, is_question
+from mnemolog.client.importer.units.outline import Path, find_common_path, is_in_step
+from mnemolog.client.importer.units.passages import Passage
+
+_MAX_STEP_PASSAGES = 100
+"""Numbers that are further apart belong to chapters, not to steps."""
+
+
+@dataclass(slots=True)
+class PlacedPassage:
+    """A passage, and its place in the outline."""
+
+    path: Path
+    passage: Passage
+    is_in_procedure: bool = False
+
+
+class _Step(NamedTuple):
+    """A numbered line or scope within `path`. It covers the passages from `start` to before `end`."""
+
+    label: StepNumber
+    path: Path
+    start: int
+    end: int
+
+
+def join_procedures(passages: Sequence[PlacedPassage]) -> None:
+    """Flag the passages of procedures, and let no scope within a procedure be apart."""
+    for placed in passages:
+        placed.is_in_procedure = is_in_step(placed.path)
+
+    for step, next_step in _pair_steps(passages):
+        depth = len(find_common_path([step.path, next_step.path]))
+        for placed in passages[step.start : next_step.end]:
+            _include(placed, depth)
+
+    # The last step may introduce containers: "3. Run the installer:", and then a tab for each system.
+    step_path = None
+    for previous, placed in pairwise(passages):
+        if step_path is None and previous.is_in_procedure and _list_lines(previous.passage)[-1].endswith(":"):
+            step_path = previous.path
+        if step_path is not None and _is_in_container(placed.path, step_path):
+            _include(placed, len(step_path))
+        else:
+            step_path = None
+
+
+def _include(placed: PlacedPassage, depth: int) -> None:
+    placed.is_in_procedure = True
+    for scope in placed.path[depth:]:
+        scope.is_apart = False
+
+
+def _is_in_container(path: Path, outer: Path) -> bool:
+    depth = len(outer)
+    return len(path) > depth and path[:depth] == outer and path[depth].kind == "label"
+
+
+def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Step]]:
+    """Yield each step with the next one. That is its sibling, or else continues the count under another heading."""
+    siblings: dict[tuple[Path, StepNumber], _Step] = {}
+    latest: _Step | None = None
+    for step in _list_steps(passages):
+        word, number = step.label
+        previous_label = StepNumber(word, number - 1)
+        previous = siblings.get((step.path, previous_label))
+        if previous is None and latest is not None and latest.label == previous_label:
+            previous = latest
+
+        if previous is not None and step.start - previous.start <= _MAX_STEP_PASSAGES:
+            yield previous, step
+        if previous is not None or number <= 1:
+            siblings[step.path, step.label] = latest = step
+
+
+def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
+    ends = {scope: index + 1 for index, placed in enumerate(passages) for scope in placed.path}
+    for index, placed in enumerate(passages):
+        for depth, scope in enumerate(placed.path):
+            end = ends.pop(scope, None)  # A scope counts once, at its first passage.
+            if end is not None and (label := _read_number(scope.text)):
+                yield _Step(label, placed.path[:depth], index, end)
+
+        for line in _list_lines(placed.passage):
+            if label := _read_number(line):
+                yield _Step(label, placed.path, index, index + 1)
+
+
+def _read_number(line: str) -> StepNumber | None:
+    """Return the number of a step. The numbered questions of an FAQ are no steps."""
+    return None if is_question(line) else find_step_number(line)
+
+
+def _list_lines(passage: Passage) -> list[str]:
+    """Return the lines that can begin a step: those of the lead, and the first line of each item."""
+    items = [] if passage.is_table else passage.pieces
+    return [*passage.lead.split("\n"), *(item.partition("\n")[0] for item in items)]

@@ -1,0 +1,179 @@
+"""A shared row keeps its subject, and a file of an earlier release keeps its form until the new one is asked for."""
+
+import pytest
+
+from mnemolog import SHARED, Memory
+from mnemolog.cli.main import main
+from mnemolog.client.importer import import_items, read_exports
+from mnemolog.client.importer.fields import hash_text
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing", settings={"shared": True}) as opened:
+        yield opened
+
+
+class Site:
+    """A folder that is shared with an agent of its own."""
+
+    def __init__(self, memory, folder):
+        self.memory = memory
+        self.folder = folder
+        self.owner = {"user": SHARED, "agent": folder.name}
+
+    def share(self, name=None, text=None, **options):
+        """Import the folder, and check that a dry run foretells it and that a second import changes nothing."""
+        if name:
+            (self.folder / name).write_text(text)
+        preview = self._import(write=False, **options)
+        report = self._import(**options)
+        assert report == preview
+
+        entries = list(self.memory.iterate(**self.owner))
+        self._import()
+        assert list(self.memory.iterate(**self.owner)) == entries
+        return report
+
+    def _import(self, **options):
+        return import_items(self.memory, read_exports([self.folder]), **self.owner, **options)
+
+    def list_texts(self, **conditions):
+        return sorted(entry.text for entry in self.memory.iterate(**self.owner, **conditions))
+
+    def find(self, words):
+        (entry,) = [entry for entry in self.memory.iterate(**self.owner) if words in entry.text]
+        return entry
+
+    def add_page_of_0_7(self, name, paragraphs):
+        path = self.folder / f"{name}.md"
+        path.write_text("\n\n".join(paragraphs))
+        metadata = {"source": name, "section": name, "origin": hash_path(path), "folders": hash_path(self.folder)}
+        for text in (f"{name}: {paragraph}" for paragraph in paragraphs):
+            self.memory.add(text, key=f"notes/{hash_text(text)}", metadata=metadata | {"form": 2}, **self.owner)
+
+    def add_table_of_0_7(self, rows):
+        path = self.folder / "faq.csv"
+        path.write_text("\n".join(["Country,Question,Answer", *map(",".join, rows)]))
+        for country, question, answer in rows:
+            text = f"{question}: {answer}"
+            metadata = {"country": country, "question": question, "imported_table": hash_path(path)}
+            self.memory.add(text, key=f"import/{hash_text(text)}", metadata=metadata, **self.owner)
+
+
+def hash_path(path):
+    return hash_text(str(path.resolve()))
+
+
+@pytest.fixture
+def site(memory, tmp_path):
+    return Site(memory, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("table", "texts"),
+    [
+        ("Name,Content\nDogs?,Yes.\nPool?,Yes.", ["Name: Dogs?: Yes.", "Name: Pool?: Yes."]),
+        ("Country,Question,Answer,Margin\nPeru,Dogs?,Yes.,40%", ["Country: Peru / Dogs?: Yes."]),
+        ("No.,Created time,State,Year,Text\n1,today,Ohio,2026,Yes.", ["State: Ohio / Year: 2026: Yes."]),
+        ("id,Land,Text\nq1,DE,Ja.\nq1,AT,Ja.", ["Land: AT: Ja.", "Land: DE: Ja."]),
+        ("Title,Content,Author\nDogs,Yes.,Ann\nCats,No.,Bob\nPool,No.,", ["Cats: No.", "Dogs: Yes.", "Pool: No."]),
+    ],
+)
+def test_a_row_begins_with_the_short_cells_before_its_text(site, table, texts):
+    report = site.share("faq.csv", table)
+    assert site.list_texts() == texts
+    assert (report.problems, report.notices, report.ignored_files) == ([], [], [])
+
+
+def test_long_cells_are_only_metadata_but_keep_their_rows_apart(site):
+    (notice,) = site.share("faq.csv", f"State,Case,Text\nOhio,{'a' * 301},Yes.\nOhio,{'b' * 301},Yes.").notices
+    assert "'Case'" in notice
+    assert site.list_texts(where={"state": "Ohio"}) == ["State: Ohio: Yes."] * 2
+
+
+def test_a_new_answer_replaces_only_the_row_of_its_subject(site):
+    site.share("faq.csv", "Country,Text\nPeru,Yes.\nChile,Yes.")
+    site.memory.update(site.find("Peru").id, pinned=True)
+    site.share("faq.csv", "Country,Text\nPeru,No.\nChile,Yes.")
+    assert site.list_texts() == ["Country: Chile: Yes.", "Country: Peru: No."]
+    assert site.list_texts(pinned=True) == ["Country: Peru: No."]
+
+
+def test_a_row_of_a_category_is_replaced_only_by_its_rewording(site):
+    site.share("faq.csv", "Topic,Text\nHR,Lunch is at noon.\nHR,Dogs may come.")
+    site.share("faq.csv", "Topic,Text\nHR,Lunch is at one.")
+    assert site.list_texts() == ["Topic: HR: Dogs may come.", "Topic: HR: Lunch is at one."]
+
+
+@pytest.mark.parametrize("column", ["Role", "Author"])
+def test_a_table_of_roles_is_a_chat(tmp_path, column):
+    (tmp_path / "chat.csv").write_text(f"{column},Content\nuser,Dogs?\nassistant,Yes.")
+    report = import_items(None, read_exports([tmp_path]), user=SHARED)
+    assert (report.messages, report.memories) == (2, 0)
+
+
+def test_the_dry_run_names_the_shared_columns_and_no_user_gets_what_other_authors_wrote(tmp_path, capsys):
+    (tmp_path / "faq.csv").write_text("Name,Content,Author\nDogs?,Yes.,Bob")
+    command = ["import", str(tmp_path / "faq.csv"), "--dry-run", "--data", str(tmp_path / "data"), "--user"]
+    assert main([*command, SHARED]) == 0
+    assert "faq.csv: Name, Content\n" in capsys.readouterr().out
+    assert main([*command, "ann"]) == 1
+
+
+@pytest.mark.parametrize("name", ["faq.csv", "renamed.csv"])
+def test_an_earlier_table_shares_no_new_column_until_asked(site, name):
+    site.add_table_of_0_7([("Peru", "Dogs?", "Yes."), ("Peru", "Cats?", "No."), ("Peru", "Bar?", "At six.")])
+    site.memory.update(site.find("Dogs").id, pinned=True)
+    site.memory.retire(site.find("Cats").id)
+    site.memory.update(site.find("Bar").id, text="At ten.")
+    table = (site.folder / "faq.csv").rename(site.folder / name).read_text()
+
+    report = site.share(name, f"{table}\nChile,Pool?,No.")
+    assert "share 'Country', import again with --new-form" in report.notices[0]
+    assert site.list_texts() == ["At ten.", "Dogs?: Yes.", "Pool?: No."]
+
+    site.share(new_form=True)
+    assert site.list_texts() == ["At ten.", "Country: Chile / Pool?: No.", "Country: Peru / Dogs?: Yes."]
+    assert site.list_texts(pinned=True) == ["Country: Peru / Dogs?: Yes."]
+
+
+@pytest.mark.parametrize("name", ["Pay", "Renamed"])
+def test_an_earlier_page_keeps_its_form_until_asked_and_its_edits_are_in_the_file(site, name):
+    site.add_page_of_0_7("Pay", ["It is monthly.", "Fax us.", "Ask Bob."])
+    site.memory.update(site.find("monthly").id, pinned=True)
+    site.memory.retire(site.find("Fax").id)
+    site.memory.update(site.find("Bob").id, text="Ask Eve.")
+    (site.folder / "Pay.md").rename(site.folder / f"{name}.md")
+
+    assert "--new-form" in site.share("New.md", "One.\n\nTwo.").notices[0]
+    assert "Make the same change in the file" in site.share(new_form=True).notices[0]
+    assert site.list_texts() == ["Ask Eve.", "New: One.\n\nTwo.", f"{name}: It is monthly."]
+
+    site.share(f"{name}.md", "It is monthly.\n\nAsk Eve.", new_form=True)
+    section = f"{name}: It is monthly.\n\nAsk Eve."
+    assert (site.list_texts(), site.list_texts(pinned=True)) == (["New: One.\n\nTwo.", section], [section])
+
+
+def write_paragraphs(*words):
+    """Return a page of which two paragraphs fit into one unit, and three do not."""
+    return "\n\n".join(f"{word} " * 70 + f"{word}." for word in words)
+
+
+def test_a_pin_follows_each_paragraph_when_a_section_is_divided_anew(site):
+    site.share("Pets.md", write_paragraphs("dogs", "cats"))
+    site.memory.update(site.find("dogs").id, pinned=True)
+    site.share("Pets.md", write_paragraphs("fish", "dogs", "cats", "mice", "rats"))
+    assert [site.find(word).pinned for word in ("dogs", "cats", "rats")] == [True, True, False]
+
+
+def test_a_retired_part_stays_retired_until_it_changes_and_is_then_named(site):
+    site.share("Pets.md", write_paragraphs("dogs", "cats"))
+    site.memory.retire(site.find("dogs").id)
+    site.share("Pets.md", write_paragraphs("dogs", "cats", "mice"))
+    assert "dogs" not in " ".join(site.list_texts())
+
+    (notice,) = site.share("Pets.md", write_paragraphs("dogs", "fish", "mice")).notices
+    assert "is shared again" in notice
