@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 PROGRESS = "application/x-ndjson"
 EVENTS = "text/event-stream"
+TENANT_HEADER = "mnemolog-tenant"
 USER_HEADER = "mnemolog-user"
 """Narrows a request to the person whom it names, percent-encoded."""
 USER_PREFIX = "/for-user"

@@ -20,7 +20,7 @@ def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True
     """Add the options that say where the memory is."""
     parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
     parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
-    parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
+    parser.add_argument("--tenant", help="needed if the data folder has several; with a server, the token's own")
     add_common_options(parser)
     if json:
         add_json_option(parser)

@@ -104,15 +104,13 @@ def open_transport(
     if place.lower().startswith(("http://", "https://")):
         from mnemolog.client.http_transport import HttpTransport
 
-        if options.tenant is not None or options.model or options.settings or options.exclusive:
+        if options.model or options.settings or options.exclusive:
             folder_arguments = ", ".join(
-                ["tenant", "model", "exclusive", *(name for name in options.settings if name != "model")]
+                ["model", "exclusive", *(name for name in options.settings if name != "model")]
             )
-            message = (
-                f"{folder_arguments} are for a folder: a server has its own models and settings, a token its tenant"
-            )
+            message = f"{folder_arguments} are for a folder: a server has its own models and settings"
             raise Invalid(message)
-        return HttpTransport(place, token, verify)
+        return HttpTransport(place, token, verify, options.tenant)
     if "://" in place or _HOST.fullmatch(place):
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)

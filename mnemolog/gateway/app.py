@@ -37,7 +37,7 @@ from mnemolog.gateway.console.auth import API, ConsoleAuth
 from mnemolog.gateway.datarobot.routes import DATAROBOT
 from mnemolog.gateway.mcp.route import MCP
 from mnemolog.gateway.middleware import ROUTE, NormalizePath
-from mnemolog.gateway.narrowing import narrow_to_user
+from mnemolog.gateway.narrowing import confirm_tenant, narrow_to_user
 from mnemolog.gateway.native.commands import COMMANDS
 from mnemolog.gateway.native.erasures import FORGETTING
 from mnemolog.gateway.native.people import PEOPLE
@@ -256,6 +256,7 @@ class _Endpoint:
                     narrow_to_user(context, request)
                 finally:  # A request that names the wrong person counts, too.
                     gateway.limits.count(principal.tenant, gateway.clock(), context.principal.user)
+                confirm_tenant(context, request, headers)
                 context.principal.require_right(*operation.rights)
                 if request.scope["query_string"]:
                     refuse_near_misses(operation, parsing.query(request))

@@ -2,16 +2,18 @@
 
 The header alone is enough. The prefix makes the request fail if the header would be lost: on an older server, or behind
 a proxy that drops it. The name is not part of the path, because proxies decode slashes and dots there.
+
+The header `Mnemolog-Tenant` selects nothing. It makes a request fail if the credential belongs to another tenant.
 """
 
 from __future__ import annotations
 
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote, unquote_to_bytes
 
 from starlette.requests import Request
 from starlette.types import Scope
 
-from mnemolog.api import USER_HEADER, USER_PREFIX
+from mnemolog.api import TENANT_HEADER, USER_HEADER, USER_PREFIX
 from mnemolog.service.context import Context
 from mnemolog.service.errors import invalid
 
@@ -44,3 +46,15 @@ def narrow_to_user(ctx: Context, request: Request) -> None:
         detail = "must be the person's name, and not blank"
         raise invalid(detail, "header", "Mnemolog-User")
     ctx.narrow(user)
+
+
+def confirm_tenant(ctx: Context, request: Request, response_headers: dict[str, str]) -> None:
+    """Answer a `Mnemolog-Tenant` with the credential's tenant. Raises ServiceError if the two differ."""
+    expected = request.headers.get(TENANT_HEADER)
+    if expected is None:
+        return
+
+    response_headers[TENANT_HEADER] = quote(ctx.tenant)
+    if unquote(expected) != ctx.tenant:
+        detail = f"the token belongs to the tenant {ctx.tenant!r}, not {unquote(expected)!r}; use another token"
+        raise invalid(detail, "header", "Mnemolog-Tenant")
