@@ -29,6 +29,8 @@ from mnemolog.version import read_version
 _LATENCY_BUCKETS_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 UNKNOWN = "unknown"
 disable_created_metrics()  # type: ignore[no-untyped-call] # counters start with the process
+_NO_FAULTS = (Reason.HELD, Reason.VERSION_MISMATCH, Reason.STALE_EVENT)
+"""The reasons of dead letters that correct programs cause, too. They must not trigger the alert."""
 
 
 class Metrics:
@@ -52,7 +54,7 @@ class Metrics:
             "mnemolog_rejections", "Commands refused, by kind and reason.", ["kind", "reason"], registry=registry
         )
         self.dead_letters = Counter(
-            "mnemolog_dead_letters", "Records of the command topic that could not be read.", registry=registry
+            "mnemolog_dead_letters", "Dead letters, except for version conflicts and legal holds.", registry=registry
         )
         self.strays = Counter(
             "mnemolog_stray_records", "Records of the fact topic that projectors passed over.", registry=registry
@@ -211,8 +213,7 @@ class Metrics:
         """Count the results of a batch."""
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
-        # A rejection because of a legal hold is not a fault, and must not trigger the alert.
-        self.dead_letters.inc(sum(not letter.reason.startswith(Reason.HELD) for letter in transaction.dead_letters))
+        self.dead_letters.inc(sum(not letter.reason.startswith(_NO_FAULTS) for letter in transaction.dead_letters))
         tally = Tally[tuple[str, str]]()
         reasons = Tally[tuple[str, str]]()
         for kind, outcome in list_decisions(commands, transaction):

@@ -112,5 +112,13 @@ TOPICS = (
         "router, sequencer",
         _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY_MS),
     ),
-    Topic(INBOX, "any", "any", "deleted after 7 days", "agents", _COMMAND_SETTINGS, optional=True),
+    Topic(
+        INBOX,
+        "the user; only events with one key keep their order",
+        "by key",
+        "deleted after 7 days",
+        "agents",
+        _COMMAND_SETTINGS,
+        optional=True,
+    ),
 )

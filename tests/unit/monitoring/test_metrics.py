@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -69,6 +70,18 @@ def test_commands_are_counted_by_kind_and_outcome() -> None:
     assert "mnemolog_dead_letters_total 3.0" in lines
     assert "mnemolog_facts_total 1.0" in lines
     assert "mnemolog_transaction_seconds_count 1.0" in lines
+
+
+def test_a_version_conflict_from_the_inbox_is_a_dead_letter_that_raises_no_alert() -> None:
+    commands = [sample_commands.put_memory("home"), sample_commands.put_memory("home", "Oslo", expected=7)]
+    records = [record(command, offset) for offset, command in enumerate(commands)]
+    records = [replace(one, headers={**one.headers, "inbox": f"0@{one.offset}"}) for one in records]
+    transaction = Sequencer(State(MemorySnapshot(bytes(32))), Rules()).sequence(records)
+    assert [letter.reason.partition(":")[0] for letter in transaction.dead_letters] == ["version-mismatch"]
+
+    metrics = Metrics()
+    metrics.record_commit(records, transaction, 0.002)
+    assert "mnemolog_dead_letters_total 0.0" in shown(metrics).splitlines()
 
 
 @given(st.text())
