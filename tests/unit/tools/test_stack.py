@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from deploy.stack.__main__ import describe_vectors, start_qdrant
+from deploy.stack.kafka import CannotStart
 from mnemolog.process import server_process
 from mnemolog.process.server_process import ServerProcess
 
@@ -61,6 +65,27 @@ def test_a_signal_stops_the_whole_stack(tmp_path: object, told: signal.Signals, 
         process.send_signal(told)
         assert process.stdout.readline() == "stopped\n"
     assert process.returncode == 0
+
+
+def test_a_qdrant_on_the_path_is_started_on_loopback_without_telemetry(tmp_path, monkeypatch):
+    """Unless another is named. This one only prints its settings."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("MNEMOLOG_QDRANT", "")
+    monkeypatch.setenv("QDRANT__SERVICE__API_KEY", "of another server")
+    start_qdrant(tmp_path / "data", ExitStack())
+    assert f"the gateway keeps the vectors in {tmp_path}" in describe_vectors(tmp_path)
+
+    (tmp_path / "qdrant").write_text("#!/bin/sh\n/usr/bin/env | /usr/bin/grep ^QDRANT\n")
+    (tmp_path / "qdrant").chmod(0o700)
+    with ExitStack() as stopping, pytest.raises(CannotStart, match=r"see .*qdrant\.log"):
+        start_qdrant(tmp_path / "data", stopping)
+    settings = dict(line.split("=", 1) for line in (tmp_path / "data/qdrant.log").read_text().splitlines())
+    assert (settings["QDRANT__SERVICE__HOST"], settings["QDRANT__TELEMETRY_DISABLED"]) == ("127.0.0.1", "true")
+    assert "QDRANT__SERVICE__API_KEY" not in settings
+
+    monkeypatch.setenv("MNEMOLOG_QDRANT", "http://127.0.0.1:1")
+    start_qdrant(tmp_path / "data", ExitStack())
+    assert os.environ["MNEMOLOG_QDRANT"] == "http://127.0.0.1:1"
 
 
 def test_a_server_whose_start_is_interrupted_does_not_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
