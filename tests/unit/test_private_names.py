@@ -31,14 +31,20 @@ PRIVATE_NAMES = {
     "redis": {"redis.asyncio.connection:Connection": "_connect _connection_arguments"},
     "aiokafka": {
         "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
-        "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher",
+        "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher _isolation_level",
         "aiokafka.admin:AIOKafkaAdminClient": "_client",
         "aiokafka:AIOKafkaClient": "_request_timeout_ms",
         "aiokafka.consumer.fetcher:Fetcher": "_max_partition_fetch_bytes _pending_tasks",
         "aiokafka.consumer.fetcher:PartitionRecords": "_unpack_records",
         "aiokafka.record.default_records:_DefaultRecordBatchPy": "_buffer",
     },
-    "faust-streaming": {"faust:Worker": "_setup_logging"},
+    "faust-streaming": {
+        "faust:Worker": "_setup_logging",
+        "faust:App": "_new_transport",
+        "faust.transport.consumer:Consumer": "_acked _acked_index _add_gap _new_offset callback on_task_error",
+        "faust.transport.drivers.aiokafka:Consumer": "_new_consumer_thread",
+        "faust.transport.drivers.aiokafka:AIOKafkaConsumerThread": "_create_consumer",
+    },
 }
 """By library and class. Most of uvicorn's have no underscore, but are not documented either."""
 

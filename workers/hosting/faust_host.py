@@ -1,4 +1,4 @@
-"""Run services in a Faust worker. This is the only module that imports Faust.
+"""Run services in a Faust worker. No other module of the workers imports Faust.
 
 Faust provides the process, supervised services and signal handling. Its Kafka client, agents, tables and web page are
 switched off (ADR 0023).

@@ -275,6 +275,7 @@ def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal)
         terminal.run(page.take("follow_changes.py", {"examples/": f"{ROOT}/examples/"}))
         assert b"Cy rows." in Path("memories.db").read_bytes()
 
+        page.take("create_app")  # system/publishing/test_consuming.py runs this.
         program = page.take("KafkaConsumer", {KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"})
 
     with subprocess.Popen([sys.executable, "-uc", program.code], stdout=subprocess.PIPE, text=True) as consumer:
@@ -455,6 +456,8 @@ def test_a_deployment_is_watched_gets_a_standby_and_is_upgraded(site, terminal, 
     with Page("kafka/operations.md") as page:
         page.take("HEALTH_PORT")  # The site runs this, and a test of its own the next.
         page.take("kafka-consumer-groups.sh")
+        page.take("scan_iter")  # test_stores_page.py runs these two.
+        page.take("QdrantClient")
 
         terminal.run(page.take("/health/ready", {"9090": str(site.worker_port)}))
         for command in ("projections status", "outcomes tail", "projections rebuild"):

@@ -73,7 +73,7 @@ def test_workers_gateway_audit_and_the_manuals_consumer_read_them(kafka, redis, 
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
     assert main(["topics", "create", "--compression", "zstd"]) == 0
-    (program,) = read_programs("kafka/consuming.md")
+    program, _with_faust = read_programs("kafka/consuming.md")
     program = fill_in(program, {"localhost:9092": cluster.servers, FACTS: cluster.topic(FACTS)})
     with ExitStack() as running:
         worker = Node("all", tmp_path / "worker", environment)

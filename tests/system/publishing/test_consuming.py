@@ -4,19 +4,20 @@ import asyncio
 import sqlite3
 import subprocess
 import sys
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 from kafka import KafkaConsumer, TopicPartition
 
 from mnemolog import Memory
+from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.server_process import run_json
 from mnemolog.workers.log.kafka_records import headers_of
-from tests.support.examples import run_example
+from tests.support.examples import fill_in, read_programs, run_example
 from tests.support.partition import Partition
-from tests.support.sample_commands import add_memory
+from tests.support.sample_commands import add_memory, add_message, delete_conversation, delete_memory
 from tests.support.system.gateways import Workers, gateway, surround
 from tests.support.waiting import until
 
@@ -45,28 +46,87 @@ def count_uncommitted(cluster):
         return sum(max(end - 1 - (client.committed(tp) or 0), 0) for tp, end in client.end_offsets(partitions).items())
 
 
-def test_the_agent_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch):
-    """A marker follows each fact, and an aborted transaction the first. Faust alone passes one gap with each commit."""
-    cluster = kafka.topics(1)
-    surround(monkeypatch, cluster, "redis://127.0.0.1:1")
+async def write_facts(cluster, facts, aborted=None):
+    """Write each fact in a transaction of its own, so that a marker follows it."""
+    async with cluster.producer(transactional_id=cluster.prefix) as producer:
+        for fact in facts:
+            await producer.begin_transaction()
+            key, headers = fact.key.encode(), headers_of(fact.headers)
+            await producer.send_and_wait(cluster.topic(FACTS), fact.value, key, headers=headers)
+            await (producer.abort_transaction() if fact is aborted else producer.commit_transaction())
 
-    async def write_facts():
-        partition = Partition()
-        async with cluster.producer(transactional_id=cluster.prefix) as producer:
-            for number in range(200):
-                (fact,) = partition.run(add_memory(f"text {number}")).facts
-                await producer.begin_transaction()
-                key, headers = fact.key.encode(), headers_of(fact.headers)
-                await producer.send_and_wait(cluster.topic(FACTS), fact.value, key, headers=headers)
-                await (producer.abort_transaction() if number == 1 else producer.commit_transaction())
 
-    asyncio.run(write_facts())
-    with subprocess.Popen([sys.executable, AGENT, "worker"], cwd=tmp_path) as agent:
+@contextmanager
+def run_agent(program, folder):
+    with subprocess.Popen([sys.executable, program, "worker"], cwd=folder) as agent:
         try:
-            until(lambda: len(read_copy(tmp_path / "memories.db") or ()) == 199, pause=0.2, timeout=180)
-            until(lambda: count_uncommitted(cluster) == 0, pause=1)
+            yield agent
         finally:
             agent.terminate()
+
+
+def test_the_example_is_exact_after_a_kill_and_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch):
+    """The second transaction is aborted. Faust alone passes one gap with each commit."""
+    cluster = kafka.topics(1)
+    surround(monkeypatch, cluster, "redis://127.0.0.1:1")
+    monkeypatch.setenv("BROKER_SESSION_TIMEOUT", "10")  # Kafka waits that long for the killed agent.
+    partition, copy = Partition(), tmp_path / "memories.db"
+    facts = [partition.run(add_memory(f"text {number}")).facts[0] for number in range(100)]
+    ids = [fact.headers["ce_subject"] for fact in facts]
+    asyncio.run(write_facts(cluster, facts, aborted=facts[1]))
+
+    with run_agent(AGENT, tmp_path) as agent:
+        until(lambda: read_copy(copy), timeout=180)
+        agent.kill()
+
+    asyncio.run(write_facts(cluster, partition.run(delete_memory(ids[0])).facts))
+    with run_agent(AGENT, tmp_path):
+        until(lambda: count_uncommitted(cluster) == 0, pause=1, timeout=180)
+    assert read_copy(copy) == {ids[number]: f"text {number}" for number in range(2, 100)}
+
+
+COUNTING_AGENT = """
+counts = app.Table("counts", default=int, partitions=1)
+
+@app.agent(facts)
+async def count(stream):
+    async for fact in stream:
+        if Path("broken").exists():
+            raise OSError("the disk is full")
+        counts[fact.tenant] += 1
+        Path("count").write_text(str(counts[fact.tenant]))
+
+app.main()
+"""
+
+
+def test_a_table_counts_each_fact_once_across_a_restart_and_a_failure(kafka, tmp_path):
+    """Beside the guide's agent. Neither gets a tombstone or a stray record."""
+    cluster = kafka.topics(1)
+    _, program = read_programs("kafka/consuming.md")
+    address = f'"{cluster.prefix}memory-copy", {cluster.servers!r}, topic_prefix={cluster.prefix!r}'
+    program = fill_in(program, {'"archive", "localhost:9092"': address, "app.main()": COUNTING_AGENT})
+    (tmp_path / "archive.py").write_text(program)
+
+    partition = Partition()
+    facts = [partition.run(add_message(f"text {number}")).facts[0] for number in range(20)]
+    asyncio.run(write_facts(cluster, [FactRecord("stray", {}, b"{}"), *facts]))
+    with run_agent("archive.py", tmp_path):
+        until(lambda: len(list(tmp_path.glob("*.txt"))) == 20, timeout=180)
+        until(lambda: (tmp_path / "count").read_text() == "20")
+    assert count_uncommitted(cluster) == 0
+
+    erasure = partition.run(delete_conversation()).facts
+    asyncio.run(write_facts(cluster, [*erasure, FactRecord(facts[0].key, {}, None)]))
+    (tmp_path / "broken").touch()
+    with run_agent("archive.py", tmp_path) as agent:
+        assert agent.wait(120) == 1
+
+    (tmp_path / "broken").unlink()
+    with run_agent("archive.py", tmp_path):
+        until(lambda: count_uncommitted(cluster) == 0, pause=1, timeout=180)
+    assert (tmp_path / "count").read_text() == "21"
+    assert not list(tmp_path.glob("*.txt"))
 
 
 def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, tmp_path, monkeypatch):
@@ -82,11 +142,8 @@ def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, 
         memory = stack.enter_context(Memory(url, token=token))
 
         def compare(expected):
-            with subprocess.Popen([sys.executable, AGENT, "worker"], cwd=tmp_path) as agent:
-                try:
-                    until(lambda: read_copy(by_agent) == expected or agent.poll() is not None, pause=0.2)
-                finally:
-                    agent.terminate()
+            with run_agent(AGENT, tmp_path) as agent:
+                until(lambda: read_copy(by_agent) == expected or agent.poll() is not None, pause=0.2)
             assert agent.returncode == 0
             run_example("follow_changes.py", url, str(by_feed))
             assert read_copy(by_agent) == read_copy(by_feed) == expected

@@ -1,0 +1,42 @@
+"""The Faust app's offsets and isolation, without a broker. system/publishing/test_consuming.py runs it on Kafka."""
+
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.unit
+
+# Importing Faust changes the logging of a process, so this runs in its own.
+PROGRAM = """
+import asyncio
+import aiokafka, faust
+from faust.transport.consumer import Consumer
+from faust.types import TP, Message
+
+before = aiokafka.AIOKafkaConsumer, dict(vars(Consumer))
+from mnemolog.faust_app import create_app
+
+async def main():
+    app, _ = create_app("ours", "127.0.0.1:1")
+    for one in (app, faust.App("theirs", broker="kafka://127.0.0.1:1")):
+        print(one.consumer._thread._create_consumer(one.loop)._isolation_level)
+    print(before == (aiokafka.AIOKafkaConsumer, dict(vars(Consumer))))
+
+    consumer = app.consumer
+    consumer._send_to_agents = lambda _: asyncio.sleep(0)
+    app.topics.acking_topics.add("topic")
+    messages = {offset: Message("topic", 0, offset, 0, 0, [], b"", b"", None) for offset in (90, 92, 500, 502)}
+    for message in messages.values():
+        await consumer.callback(message)
+    for offset in (92, 502, 90, 500):
+        consumer.ack(messages[offset])
+        print(consumer._new_offset(TP("topic", 0)))
+
+asyncio.run(main())
+"""
+
+
+def test_only_this_app_is_changed_and_its_commits_pass_gaps_but_no_unfinished_record(tmp_path):
+    output = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, text=True)
+    assert output.split() == ["read_committed", "read_uncommitted", "True", "None", "None", "93", "503"]
