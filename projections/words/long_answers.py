@@ -1,7 +1,7 @@
-"""Choose the pieces of a long answer that a claim is compared with.
+"""Choose the chunks of a long answer that a claim is compared with.
 
-Comparing each claim of a long source with each piece of a long answer would cost their product. An index of the
-answer's words finds the sentences that share most with a claim, and only their pieces are compared.
+Comparing each claim of a long source with each chunk of a long answer would cost their product. An index of the
+answer's words finds the sentences that share most with a claim, and only their chunks are compared.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from collections.abc import Set as AbstractSet
 from mnemolog.projections.words.rarity import WordCounts
 from mnemolog.projections.words.repeats import SENTENCES_PER_WORD, Claim, ParsedAnswer
 
-_PIECES_PER_CLAIM = 2
+_CHUNKS_PER_CLAIM = 2
 
 
-class PieceIndex:
-    """The first sentences that have each word of an answer, and the first piece that has each figure."""
+class ChunkIndex:
+    """The first sentences that have each word of an answer, and the first chunk that has each figure."""
 
-    def __init__(self, pieces: Sequence[ParsedAnswer]) -> None:
-        self._language = pieces[0].language
-        self._question_words = pieces[0].question.words
-        self._sentences = [(piece, sentence.words) for piece in pieces for sentence in piece.sentences]
-        self._pieces_by_figure = {figure: piece for piece in reversed(pieces) for figure in piece.own_figures}
+    def __init__(self, chunks: Sequence[ParsedAnswer]) -> None:
+        self._language = chunks[0].language
+        self._question_words = chunks[0].question.words
+        self._sentences = [(chunk, sentence.words) for chunk in chunks for sentence in chunk.sentences]
+        self._chunks_by_figure = {figure: chunk for chunk in reversed(chunks) for figure in chunk.own_figures}
 
         self._places: dict[str, list[int]] = defaultdict(list)
         for place, (_, words) in enumerate(self._sentences):
@@ -32,16 +32,16 @@ class PieceIndex:
                 if len(self._places[word]) < SENTENCES_PER_WORD:
                     self._places[word].append(place)
 
-    def choose_pieces(self, claim: Claim, word_counts: WordCounts) -> list[ParsedAnswer]:
-        """Return the pieces that most likely repeat a claim, confirm it, or have one of its wrong figures."""
-        repeating = self._rank_pieces(claim, claim.words - self._question_words, word_counts)
-        confirming = self._rank_pieces(claim, claim.predicate & self._question_words, word_counts)
-        figures = sorted(claim.figures & self._pieces_by_figure.keys())
-        with_figure = [self._pieces_by_figure[figure] for figure in figures[:1]]
-        return list(dict.fromkeys([*repeating[:_PIECES_PER_CLAIM], *confirming[:1], *with_figure]))
+    def choose_chunks(self, claim: Claim, word_counts: WordCounts) -> list[ParsedAnswer]:
+        """Return the chunks that most likely repeat a claim, confirm it, or have one of its wrong figures."""
+        repeating = self._rank_chunks(claim, claim.words - self._question_words, word_counts)
+        confirming = self._rank_chunks(claim, claim.predicate & self._question_words, word_counts)
+        figures = sorted(claim.figures & self._chunks_by_figure.keys())
+        with_figure = [self._chunks_by_figure[figure] for figure in figures[:1]]
+        return list(dict.fromkeys([*repeating[:_CHUNKS_PER_CLAIM], *confirming[:1], *with_figure]))
 
-    def _rank_pieces(self, claim: Claim, words: AbstractSet[str], word_counts: WordCounts) -> list[ParsedAnswer]:
-        """Return the pieces that have some of the words, by the weight of those in their best sentence."""
+    def _rank_chunks(self, claim: Claim, words: AbstractSet[str], word_counts: WordCounts) -> list[ParsedAnswer]:
+        """Return the chunks that have some of the words, by the weight of those in their best sentence."""
         weights = {
             word: max(0.0, word_counts.measure_rarity(word, self._language) - claim.common_rarity)
             for word in words

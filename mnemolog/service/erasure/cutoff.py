@@ -58,6 +58,13 @@ class Cutoffs:
             await self.probe(ctx, await self.find_lagging(cutoff))
         return await self.wait_briefly(cutoff)
 
+    async def catch_up(self, ctx: Context, cutoff: Sequence[int]) -> bool:
+        """Wait for the views to pass a cutoff, and probe only if they lag. Return whether they have passed it."""
+        lagging = await self.wait_briefly(cutoff)
+        if lagging:
+            lagging = await self.wait(ctx, cutoff)
+        return not lagging
+
     async def probe(self, ctx: Context, slots: Iterable[int]) -> None:
         """Send a no-op command to each slot, and wait for the outcomes. Raises ServiceError.
 

@@ -71,7 +71,7 @@ def _prepare_echo(current_figure, text):
 def _run_in_pieces(work, text):
     """Small pieces and limits show at 4 KB what 1 MB would. The work stays in this thread, whose time is read."""
     with (
-        mock.patch.multiple(comparison, _PIECE_CHARACTERS=100, _THOROUGH_WORDS=10),
+        mock.patch.multiple(comparison, _CHUNK_CHARACTERS=100, _THOROUGH_WORDS=10),
         mock.patch.object(long_answers, "SENTENCES_PER_WORD", 2),
         mock.patch.object(long_texts, "_INLINE_CHARACTERS", math.inf),
     ):

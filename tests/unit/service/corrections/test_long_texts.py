@@ -16,7 +16,7 @@ def list_lines(pattern, count=120):
 
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch):
-    monkeypatch.setattr(comparison, "_PIECE_CHARACTERS", 300)
+    monkeypatch.setattr(comparison, "_CHUNK_CHARACTERS", 300)
     monkeypatch.setattr(comparison, "_THOROUGH_WORDS", 20)
 
 
