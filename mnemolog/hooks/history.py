@@ -1,4 +1,4 @@
-"""Keep the memory and the state in sync with the agent's history.
+"""Keep the memory and the hooks' state in sync with the agent's history.
 
 1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as pending. If
    the end of its turn or the transcript shows that it has reached the model, its answer or the next prompt accepts it.
@@ -35,27 +35,15 @@ class History:
         """
         state = self._state
         last = state.turns[-1] if state.turns else None
-        step = None
-        if last is not None and last["transcript"] and last["step"] is None and not last["is_inherited"]:
-            step = Transcript(last["transcript"]).find_prompt(last["offset"], last["id"])
+        step = _find_new_step(last) if last else None
+
         if state.may_be_fork:
             self._inherit(step.position if step else self._transcript.measure())
         if has_answered and state.is_new and (prompt := self._read_last_prompt(PENDING)):
             state.question = prompt["id"]  # The state is lost, and the answer must still accept its prompt.
-        if last is not None and last["is_pending"]:
-            if last["question"] is None:
-                self._recover_prompt(last)
-            # A prompt that was typed during a turn may be blocked, and that turn still ends with an answer.
-            is_own_end = last["opens_turn"] and (None in {turn_id, last["id"]} or turn_id == last["id"])
-            if (has_answered and is_own_end) or (step is not None and (has_answered or step.has_reached_model)):
-                last["is_pending"] = False
-                state.accepted_mark = make_pending_mark(last) if last["question"] else state.accepted_mark
-            else:
-                self._withdraw(len(state.turns) - 1, len(state.turns))
-                step = None
-        if last is not None and step is not None:
-            self._follow_branch(last, step)
-            last["step"] = step.id
+
+        if last is not None:
+            self._settle_last_turn(last, step, has_answered=has_answered, turn_id=turn_id)
         if not has_answered:
             self._follow_cut()
         state.transcript_bytes = self._transcript.measure()
@@ -64,6 +52,26 @@ class History:
         """Withdraw a last prompt that has the mark of 0.3.0 and no state. Any further message would reveal it."""
         if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
+
+    def _settle_last_turn(
+        self, turn: TurnState, step: PromptStep | None, *, has_answered: bool, turn_id: str | None
+    ) -> None:
+        """Accept or withdraw the last prompt if it is pending. If it stays, withdraw the turns that it has rewound."""
+        state = self._state
+        if turn["is_pending"]:
+            if turn["question"] is None:
+                self._recover_prompt(turn)
+            if not _has_reached_model(turn, step, has_answered=has_answered, turn_id=turn_id):
+                self._withdraw(len(state.turns) - 1, len(state.turns))
+                return
+
+            turn["is_pending"] = False
+            if turn["question"]:
+                state.accepted_mark = make_pending_mark(turn)
+
+        if step is not None:
+            self._follow_branch(turn, step)
+            turn["step"] = step.id
 
     def _recover_prompt(self, turn: TurnState) -> None:
         """Record the prompt of a hook that timed out, if the prompt was stored."""
@@ -128,6 +136,23 @@ class History:
         count = steps.index(origin.last_step) + 1 if origin.last_step and origin.last_step in steps else len(steps)
         parent.drop_turns(count if origin.end is None else _count_before(parent.turns, origin.end), len(steps))
         state.inherit(parent)
+
+
+def _find_new_step(turn: TurnState) -> PromptStep | None:
+    """Look for a turn's prompt in its transcript, unless an earlier hook has found it."""
+    if not turn["transcript"] or turn["step"] is not None or turn["is_inherited"]:
+        return None
+    return Transcript(turn["transcript"]).find_prompt(turn["offset"], turn["id"])
+
+
+def _has_reached_model(turn: TurnState, step: PromptStep | None, *, has_answered: bool, turn_id: str | None) -> bool:
+    """Return whether the transcript or an answer shows that no other hook has blocked a prompt."""
+    if step is not None:
+        return has_answered or step.has_reached_model
+
+    # A prompt that was typed during a turn may be blocked, and that turn still ends with an answer.
+    may_be_same_turn = turn_id is None or turn["id"] is None or turn_id == turn["id"]
+    return has_answered and turn["opens_turn"] and may_be_same_turn
 
 
 def _count_before(turns: list[TurnState], end: int) -> int:

@@ -89,6 +89,14 @@ class EmbeddingBudget(NamedTuple):
     texts: Callable[[], int] = lambda: BATCH
 
 
+class ChangedText(NamedTuple):
+    """A memory's new text, as its fact has it: without the owner."""
+
+    tenant: str
+    version: int
+    text: str
+
+
 class _Text(NamedTuple):
     """A memory's text and its scope."""
 
@@ -132,7 +140,9 @@ class Indexer:
         self._recheck_seconds = recheck_seconds
         self._next_check = 0.0
 
+        # The positions in the log: _stored <= _reached <= offset <= the views' checkpoint.
         self.offset = -1
+        """Where the next batch begins."""
         self.failed = 0
         self.behind = 0
         """The lag after the last batch, in facts."""
@@ -140,6 +150,7 @@ class Indexer:
         """The index's checkpoint, and the one after the last batch."""
 
         self._lookahead_offset = 0
+        """Where the next lookahead begins."""
         self._ahead: dict[str, Point] = {}
         """Points indexed ahead of the checkpoint, by the memory's id."""
         self._next_look = 0.0
@@ -172,30 +183,29 @@ class Indexer:
             raise
 
     async def _index_batch(self, end: int) -> int:
-        page = await self._log.facts(self._partition, self.offset, BATCH)
-        records = take_within(
-            [record for record in page if record.offset < end], _BATCH_CHARACTERS, _estimate_characters
-        )
+        """Index the next records before `end`, the offset of the views. Return their number."""
+        # 1. Read the records.
+        records, is_at_end = await self._read_records(self.offset, end, BATCH)
+        if is_at_end:
+            self.offset = end
+            self.behind = 0
+        records = take_within(records, _BATCH_CHARACTERS, _estimate_characters)
         if not records:
-            if page or await self._has_only_markers(self.offset, end):
-                self.offset = end
-                self.behind = 0
             return 0
 
+        # 2. Find the owners of their texts.
         started_at = time.monotonic()
-        texts, removed_ids = changes(records)
-        scoped = await self._attach_scopes(texts) if texts else []
+        changed_texts, removed_ids = changes(records)
+        texts = await self._attach_scopes(changed_texts) if changed_texts else []
         rechecked = await self._store.read_checkpoint(self._partition)
         if rechecked is None or rechecked.offset <= records[-1].offset:
             return 0  # the store was lost between the reads, so a missing row means nothing
 
+        # 3. Embed the texts. Lookaheads meanwhile begin after this batch.
         self._lookahead_offset = max(self._lookahead_offset, records[-1].offset + 1)
-        self._removed_ids = set()
         self._next_look = started_at + _LOOKAHEAD_PAUSE_SECONDS
         try:
-            points = await self._embed_texts(
-                [text for text in scoped if not self._is_ahead(text)], self._look_ahead_if_due
-            )
+            points = await self._make_points(texts)
         except Unavailable:
             # This batch cannot go on without the model, but removals need none.
             await self._apply_removals(end)
@@ -203,8 +213,37 @@ class Indexer:
         if points is None:
             return 0
 
-        points = [point for point in points if not self._is_outdated(point)]
-        points += [self._ahead[text.id] for text in scoped if self._is_ahead(text)]
+        # 4. Store the points.
+        await self._commit_batch(records, points, removed_ids)
+        self._evict_points_ahead(texts, removed_ids)
+        self._indexed(records, time.monotonic() - started_at)
+
+        self.behind = end - self.offset
+        if self.behind:
+            await self._look_ahead(end)
+        return len(records)
+
+    async def _read_records(self, start: int, end: int, limit: int) -> tuple[Sequence[FactRecord], bool]:
+        """Return the first records between two offsets, and whether it is certain that there are none."""
+        page = await self._log.facts(self._partition, start, limit)
+        if records := [record for record in page if record.offset < end]:
+            return records, False
+        return [], bool(page) or await self._has_only_markers(start, end)
+
+    async def _make_points(self, texts: Sequence[_Text]) -> list[Point] | None:
+        """Return a batch's points, reusing those of lookaheads. Return None if the embedding budget runs out."""
+        self._removed_ids = set()
+        missing = [text for text in texts if not self._is_ahead(text)]
+        embedded = await self._embed_texts(missing, self._look_ahead_if_due)
+        if embedded is None:
+            return None
+
+        current = [point for point in embedded if not self._is_outdated(point)]
+        reused = [self._ahead[text.id] for text in texts if self._is_ahead(text)]
+        return current + reused
+
+    async def _commit_batch(self, records: Sequence[FactRecord], points: list[Point], removed_ids: set[str]) -> None:
+        """Write a batch's changes together with its checkpoint, and move past the batch."""
         reached = advance_checkpoint(self._reached, records)
         is_due = reached.offset - self._stored.offset > _CHECKPOINT_FACTS
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
@@ -214,13 +253,11 @@ class Indexer:
         self._reached = reached
         self.offset = reached.offset
 
-        for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
+    def _evict_points_ahead(self, texts: Sequence[_Text], removed_ids: set[str]) -> None:
+        """Drop the lookaheads' points that a committed batch has written or removed."""
+        written_ids = {text.id for text in texts if self._is_ahead(text)}
+        for identifier in written_ids | removed_ids:
             self._ahead.pop(identifier, None)
-        self._indexed(records, time.monotonic() - started_at)
-        self.behind = end - self.offset
-        if self.behind:
-            await self._look_ahead(end)
-        return len(records)
 
     async def _list_removals(self, records: Sequence[FactRecord], removed_ids: set[str]) -> list[str]:
         """Return the ids that these records remove, without the messages that the index will never have."""
@@ -299,12 +336,11 @@ class Indexer:
             and len(self._ahead) < _MOST_POINTS_AHEAD
             and time.monotonic() - started_at < _LOOKAHEAD_SECONDS
         ):
-            page = await self._log.facts(self._partition, self._lookahead_offset, _LOOKAHEAD_FACTS)
-            records = [record for record in page if record.offset < end]
-            if not records:
+            records, is_at_end = await self._read_records(self._lookahead_offset, end, _LOOKAHEAD_FACTS)
+            if is_at_end:
                 # Skip this range from now on: on Kafka, an empty read leaves a long poll that delays the next batch.
-                if page or await self._has_only_markers(self._lookahead_offset, end):
-                    self._lookahead_offset = end
+                self._lookahead_offset = end
+            if not records:
                 return
 
             texts, removed_ids = changes(records)
@@ -314,9 +350,7 @@ class Indexer:
                 )
                 self._removed_ids |= removed_ids
 
-            short = {identifier: entry for identifier, entry in texts.items() if len(entry[-1]) <= _PRIORITY_CHARACTERS}
-            scoped = [text for text in await self._attach_scopes(short) if not self._is_ahead(text)] if short else []
-            points = await self._embed_texts(_take_few_per_owner(scoped))
+            points = await self._embed_texts(await self._choose_priority_texts(texts))
             if points is None:
                 return
             if points:
@@ -325,12 +359,19 @@ class Indexer:
 
             self._lookahead_offset = records[-1].offset + 1
 
+    async def _choose_priority_texts(self, texts: dict[str, ChangedText]) -> list[_Text]:
+        """Return the first few short texts of each owner that are not embedded yet."""
+        short = {key: changed for key, changed in texts.items() if len(changed.text) <= _PRIORITY_CHARACTERS}
+        if not short:
+            return []
+        return _take_few_per_owner(text for text in await self._attach_scopes(short) if not self._is_ahead(text))
+
     def _is_ahead(self, text: _Text) -> bool:
         """Return whether this version of the text is already embedded."""
         point = self._ahead.get(text.id)
         return point is not None and point.version == text.version
 
-    async def _attach_scopes(self, texts: dict[str, tuple[str, int, str]]) -> list[_Text]:
+    async def _attach_scopes(self, texts: dict[str, ChangedText]) -> list[_Text]:
         """Return the texts with their scopes, without memories that are gone or have a newer text."""
         keys = [names.memory(tenant, identifier) for identifier, (tenant, _, _) in texts.items()]
         rows = await self._store.rows(self._partition, keys)
@@ -434,9 +475,9 @@ def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
     return selected
 
 
-def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, str]], set[str]]:
-    """Return the texts to embed, as id → (tenant, version, text), and the ids of removed memories and messages."""
-    texts: dict[str, tuple[str, int, str]] = {}
+def changes(records: Sequence[FactRecord]) -> tuple[dict[str, ChangedText], set[str]]:
+    """Return the texts to embed by id, and the ids of removed memories and messages."""
+    texts: dict[str, ChangedText] = {}
     removed_ids: set[str] = set()
     for record in records:
         if record.key == CONTROL_KEY or record.value is None:
@@ -448,7 +489,7 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
         identifier = own_id(fact.stream)
         text = _extract_text(fact)
         if text is not None:
-            texts[identifier] = (fact.tenant, fact.version, text)
+            texts[identifier] = ChangedText(fact.tenant, fact.version, text)
         elif isinstance(fact.payload, MemoryDeleted | MemoryErased):
             texts.pop(identifier, None)
             removed_ids.add(identifier)

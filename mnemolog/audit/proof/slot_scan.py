@@ -10,8 +10,9 @@ Names are gone by then, and a list of ids may be incomplete. So these values in 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from mnemolog.audit.log_reader import Facts, pages
 from mnemolog.domain.codec import decode_fact
@@ -19,7 +20,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import time_in
-from mnemolog.domain.values.records import CONTROL_KEY
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import SECOND
 
@@ -57,43 +58,107 @@ def name_thing(stream: str, subject: str) -> str:
     return f"{stream}/{subject}" if subject.startswith("event/") else stream
 
 
-async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint) -> None:
-    """Scan the log, and add the remaining values and further erased rows to `footprint`.
+class _Value(NamedTuple):
+    """A record that still has its content."""
 
-    The footprint must already have the erasure's slots, its listed entities and the timestamp of its closing fact.
+    partition: int
+    key: str
+    stream: str
+    subject: str
+    command: str
+
+
+class _ErasedFact(NamedTuple):
+    """A fact that was erased, and the later fact of its stream that says so."""
+
+    subject: str
+    version: int
+    erased_by: Fact
+
+
+class _Coverage:
+    """Tells which entities may be part of an erasure, by rules 1 and 2."""
+
+    def __init__(self, footprint: Footprint, erasures: Sequence[Fact]) -> None:
+        self._listed = frozenset(footprint.things)
+        self._latest_start = footprint.time + _CLOCK_SKEW_MICROS
+        self._erased_streams = {
+            fact.stream for fact in erasures if fact.time <= self._latest_start and _erases_whole_stream(fact)
+        }
+
+    def includes(self, stream: str, subject: str) -> bool:
+        if kind_of(stream) == "owner":
+            return time_in(own_id(stream)) <= self._latest_start
+        return stream in self._erased_streams or stream in self._listed or name_thing(stream, subject) in self._listed
+
+
+async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint) -> None:
+    """Scan the log, and complete `footprint` in place.
+
+    It must have the erasure's `slots`, its listed `things`, and the `time` of its closing fact. The scan adds the
+    `values`, the `surviving_commands` and further `things`, and moves `time` and `offset` to the erasure's real end.
     """
-    values: list[tuple[int, str, str, str]] = []
-    erasures: list[tuple[Fact, Erased]] = []
+    values: list[_Value] = []
+    erasures: list[Fact] = []
     for partition in partitions:
         footprint.values[partition] = 0
-        async for page in pages(log, partition):
-            for record in page:
-                headers = record.headers
-                if record.value is None or record.key == CONTROL_KEY or headers["tenant"] != footprint.tenant:
-                    continue
-                if footprint.slots is not None and int(headers["slot"]) not in footprint.slots:
-                    continue
-                fact = decode_fact(record, linked=False) if ".erased." in headers["ce_type"] else None
-                if fact is not None and isinstance(fact.payload, Erased):
-                    erasures.append((fact, fact.payload))
-                else:
-                    values.append((partition, record.key, headers["stream"], headers["ce_subject"]))
-                    footprint.surviving_commands.add(headers["command"])
-    latest_start = footprint.time + _CLOCK_SKEW_MICROS
-    erased_streams = {fact.stream for fact, _ in erasures if fact.time <= latest_start and _erases_whole_stream(fact)}
+        partition_values, partition_erasures = await _read_partition(log, partition, footprint)
+        values += partition_values
+        erasures += partition_erasures
+    coverage = _Coverage(footprint, erasures)
+    erased_facts = _list_erased_facts(erasures)
 
-    def covers(stream: str, subject: str) -> bool:
-        if kind_of(stream) == "owner":
-            return time_in(own_id(stream)) <= latest_start
-        return stream in erased_streams or stream in footprint.things or name_thing(stream, subject) in footprint.things
+    # The eraser works on after the closing fact, so the erasure ends with the last fact that it covers.
+    for erased in erased_facts:
+        if coverage.includes(erased.erased_by.stream, erased.subject):
+            footprint.time = max(footprint.time, erased.erased_by.time)
 
-    ends = [fact.time for fact, erased in erasures if any(covers(fact.stream, took.subject) for took in erased.took)]
-    footprint.time = max([footprint.time, *ends])
-    erased_facts = [(fact, took) for fact, erased in erasures if fact.time <= footprint.time for took in erased.took]
-    keys = {fact_key(fact.stream, took.version) for fact, took in erased_facts}
-    footprint.values.update(number for number, key, stream, subject in values if key in keys or covers(stream, subject))
-    footprint.things.update(name_thing(fact.stream, took.subject) for fact, took in erased_facts)
-    footprint.offset = max([footprint.offset, *(fact.offset for fact, _ in erased_facts)])
+    # Whatever was erased until then may belong to it (rule 3).
+    erased_keys = set()
+    for subject, version, erased_by in erased_facts:
+        if erased_by.time <= footprint.time:
+            erased_keys.add(fact_key(erased_by.stream, version))
+            footprint.things.add(name_thing(erased_by.stream, subject))
+            footprint.offset = max(footprint.offset, erased_by.offset)
+
+    for value in values:
+        footprint.surviving_commands.add(value.command)
+        if value.key in erased_keys or coverage.includes(value.stream, value.subject):
+            footprint.values[value.partition] += 1
+
+
+async def _read_partition(log: Facts, partition: int, footprint: Footprint) -> tuple[list[_Value], list[Fact]]:
+    """Return the values in the footprint's slots, and apart from them the facts that record erasures."""
+    values = []
+    erasures = []
+    async for page in pages(log, partition):
+        for record in page:
+            if not _is_in_slots(record, footprint):
+                continue
+
+            headers = record.headers
+            # Decoding is slow, and for all other facts the headers are enough.
+            fact = decode_fact(record, linked=False) if ".erased." in headers["ce_type"] else None
+            if fact is not None and isinstance(fact.payload, Erased):
+                erasures.append(fact)
+            else:
+                value = _Value(partition, record.key, headers["stream"], headers["ce_subject"], headers["command"])
+                values.append(value)
+    return values, erasures
+
+
+def _is_in_slots(record: FactRecord, footprint: Footprint) -> bool:
+    if record.value is None or record.key == CONTROL_KEY or record.headers["tenant"] != footprint.tenant:
+        return False
+    return footprint.slots is None or int(record.headers["slot"]) in footprint.slots
+
+
+def _list_erased_facts(erasures: Sequence[Fact]) -> list[_ErasedFact]:
+    erased_facts = []
+    for fact in erasures:
+        if isinstance(fact.payload, Erased):
+            erased_facts += [_ErasedFact(taken.subject, taken.version, fact) for taken in fact.payload.took]
+    return erased_facts
 
 
 def _erases_whole_stream(fact: Fact) -> bool:

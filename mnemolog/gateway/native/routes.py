@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from typing import Any
 
 from starlette.responses import Response
@@ -37,41 +38,13 @@ def make_operation(name: str, route: Route) -> Operation:
     schema = describe_request(signature.request, without=in_path)
     schema["properties"] = add_descriptions(schema["properties"])
     fields = {field: _simplify_schema(field_schema) for field, field_schema in schema["properties"].items()}
-    required = schema.get("required", ())
-    parameters = [
-        _make_parameter(*field, required=field[0] in required) for field in fields.items() if not route.has_body
-    ]
-    if route.stream == EVENTS:
-        parameters.append(RESUME)
 
     async def handle(call: Call) -> Response:
-        """Merge the arguments from query, body and path, and call the use case. Conflicting values are rejected."""
         # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
-        query = parsing.query(call.request)
-        arguments = {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
-        if route.has_body or (fields and "json" in call.request.headers.get("content-type", "")):
-            body = await parsing.parse_body(call)
-        else:
-            stray_body = await parsing.parse_stray_body(call)
-            body = {field: value for field, value in stray_body.items() if field in fields or field in in_path}
-            unknown = {field: [str(value)] for field, value in stray_body.items() if value and field not in body}
-            refuse_near_misses(operation, unknown)
-        for field in arguments.keys() & body.keys():
-            if body[field] is not None and str(body[field]) != str(arguments[field]):
-                detail = "is in the query and in the body, with different values; give one"
-                raise invalid(detail, "query", field)
-        arguments = body | arguments
-        for field in in_path:
-            if arguments.setdefault(field, call.request.path_params[field]) != call.request.path_params[field]:
-                detail = "is given by the path; leave it out"
-                raise invalid(detail, "body", field)
-        if route.stream and route.stream in call.request.headers.get("accept", ""):
-            return await STREAMS[route.stream](call, name, arguments)
-        result = await call.services.call(call.context, name, arguments)
-        if result is None:
-            return answer_no_content()
-        status = route.replaced if route.replaced and call.context.replaced else route.status
-        return Response(dump_result(result), status, media_type=JSON)
+        query = _parse_query(call, fields)
+        body = await _parse_body(call, operation, fields, in_path)
+        path = {field: call.request.path_params[field] for field in in_path}
+        return await _call_use_case(call, name, route, _merge_arguments(query, body, path))
 
     operation = Operation(
         method=route.method,
@@ -88,10 +61,71 @@ def make_operation(name: str, route: Route) -> Operation:
         body=schema if route.has_body else None,
         example=route.example,
         answer=signature.result,
-        parameters=tuple(parameters),
+        parameters=_list_parameters(route, fields, schema.get("required", ())),
         errors=(400, *route.errors),
     )
     return operation
+
+
+def _parse_query(call: Call, fields: Mapping[str, Schema]) -> dict[str, Any]:
+    query = parsing.query(call.request)
+    return {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
+
+
+async def _parse_body(
+    call: Call, operation: Operation, fields: Mapping[str, Schema], in_path: Container[str]
+) -> dict[str, Any]:
+    """Return the arguments in the body, even on a route that expects none there. Raises ServiceError."""
+    is_json = "json" in call.request.headers.get("content-type", "")
+    if operation.body is not None or (fields and is_json):
+        return await parsing.parse_body(call)
+
+    # A stray body is treated like a query: an unknown field is ignored, unless it seems meant to work.
+    known = {}
+    unknown = {}
+    for field, value in (await parsing.parse_stray_body(call)).items():
+        if field in fields or field in in_path:
+            known[field] = value
+        elif value:
+            unknown[field] = [str(value)]
+    refuse_near_misses(operation, unknown)
+    return known
+
+
+def _merge_arguments(query: dict[str, Any], body: dict[str, Any], path: dict[str, str]) -> dict[str, Any]:
+    """Return all arguments of a request. Raises ServiceError if an argument has two different values."""
+    for field in query.keys() & body.keys():
+        if body[field] is not None and str(body[field]) != str(query[field]):
+            detail = "is in the query and in the body, with different values; give one"
+            raise invalid(detail, "query", field)
+
+    for field, value in path.items():
+        if field in body and body[field] != value:
+            detail = "is given by the path; leave it out"
+            raise invalid(detail, "body", field)
+    return body | query | path
+
+
+async def _call_use_case(call: Call, name: str, route: Route, arguments: dict[str, Any]) -> Response:
+    """Respond with the use case's result, or with a stream if the route has one and the client accepts it."""
+    if route.stream and route.stream in call.request.headers.get("accept", ""):
+        return await STREAMS[route.stream](call, name, arguments)
+
+    result = await call.services.call(call.context, name, arguments)
+    if result is None:
+        return answer_no_content()
+    status = route.replaced if route.replaced and call.context.replaced else route.status
+    return Response(dump_result(result), status, media_type=JSON)
+
+
+def _list_parameters(route: Route, fields: Mapping[str, Schema], required: Container[str]) -> tuple[Parameter, ...]:
+    """Return the parameters that the API's description lists for a route."""
+    parameters = []
+    if not route.has_body:
+        parameters = [_make_parameter(name, schema, required=name in required) for name, schema in fields.items()]
+    if route.stream == EVENTS:
+        parameters.append(RESUME)
+    return tuple(parameters)
 
 
 def _simplify_schema(schema: Schema) -> Schema:

@@ -1,0 +1,104 @@
+"""The SQL that reads a page of an index from the tables of `SqliteStore`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from mnemolog.domain.ports.storage import Match, Row
+from mnemolog.projections.stores.matching import fits, trace
+from mnemolog.projections.stores.sqlite_batch import parse_checked_row
+
+OF_INDEX = '"index" = (SELECT id FROM view_indexes WHERE name = ?1)'
+_DEEP_PAGE = f"""
+WITH first AS (SELECT score FROM view_places WHERE {OF_INDEX} ORDER BY score {{order}} LIMIT 1 OFFSET ?3)
+SELECT score, key, fields, checksum FROM view_places CROSS JOIN view_rows ON id = "row"
+WHERE {OF_INDEX} AND score {{on}} (SELECT score FROM first) ORDER BY score {{order}}, key {{order}} LIMIT ?2
+OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {OF_INDEX} AND score {{before}} (SELECT score FROM first))
+"""  # noqa: S608 -- ours
+"""A page at a large offset. It skips in `view_places`, and reads only the skipped rows that tie with its first row."""
+_NOT_IN = """ AND NOT (p.score < ? AND EXISTS (SELECT 1 FROM view_places
+WHERE "index" = (SELECT id FROM view_indexes WHERE name = ?) AND score = p.score AND "row" = p.row))"""
+_DEEP_OFFSET = 128
+_MAX_INTEGER = (1 << 63) - 1
+
+Entry = tuple[int, str, Row]
+"""A row with its score and its key."""
+
+
+class PageQuery(NamedTuple):
+    """The arguments of `Store.page`. They are also the key of a cached page."""
+
+    index_name: str
+    skip: int
+    limit: int | None
+    newest_first: bool
+    matches: tuple[Match, ...]
+    after: tuple[int, str] | None
+    unwanted: tuple[tuple[str, int], ...]
+
+    @property
+    def is_filtered(self) -> bool:
+        """Whether any number of rows may have to be read to fill the page."""
+        return bool(self.matches or self.unwanted)
+
+
+def select_page(query: PageQuery, database: sqlite3.Connection) -> list[Entry]:
+    """Return the entries of a page. Raises AlteredRow."""
+    skip = min(query.skip, _MAX_INTEGER)
+    if query.is_filtered:
+        # SQL only excludes most rows that do not match, so it cannot count those to skip.
+        candidates = _parse_entries(_select_rows(query, _MAX_INTEGER, 0, database))
+        matching = ((score, key, row) for score, key, row in candidates if fits(row, query.matches))
+        return list(islice(matching, skip, None if query.limit is None else query.skip + query.limit))
+
+    limit = _MAX_INTEGER if query.limit is None else min(query.limit, _MAX_INTEGER)
+    select = _select_deep_rows if skip > _DEEP_OFFSET and query.after is None else _select_rows
+    return list(_parse_entries(select(query, limit, skip, database)))
+
+
+def build_prefilter(matches: Sequence[Match]) -> tuple[str, list[str]]:
+    """Return an SQL condition that excludes most rows that do not match, without parsing their JSON."""
+    return " AND instr(r.fields, ?) > 0" * len(matches), [trace(match) for match in matches]
+
+
+def _select_rows(query: PageQuery, limit: int, skip: int, database: sqlite3.Connection) -> sqlite3.Cursor:
+    order, beyond = ("DESC", "<") if query.newest_first else ("ASC", ">")
+    sql = (
+        "SELECT p.score, r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"
+        ' WHERE p."index" = (SELECT id FROM view_indexes WHERE name = ?)'
+    )
+    parameters: list[str | int] = [query.index_name]
+
+    if query.after is not None:
+        score, key = query.after
+        # The pair spans two tables, so only the first condition lets SQLite seek in `view_places`.
+        sql += f" AND p.score {beyond}= ? AND (p.score, r.key) {beyond} (?, ?)"
+        parameters += [score, score, key]
+
+    prefilter, traces = build_prefilter(query.matches)
+    sql += prefilter
+    parameters += traces
+
+    for unwanted_index, below in query.unwanted:
+        sql += _NOT_IN
+        parameters += [below, unwanted_index]
+
+    sql += f" ORDER BY p.score {order}, r.key {order} LIMIT ? OFFSET ?"
+    parameters += [limit, skip]
+    return database.execute(sql, parameters)
+
+
+def _select_deep_rows(query: PageQuery, limit: int, skip: int, database: sqlite3.Connection) -> sqlite3.Cursor:
+    if query.newest_first:
+        sql = _DEEP_PAGE.format(order="DESC", before=">", on="<=")
+    else:
+        sql = _DEEP_PAGE.format(order="ASC", before="<", on=">=")
+    return database.execute(sql, (query.index_name, limit, skip))
+
+
+def _parse_entries(cursor: sqlite3.Cursor) -> Iterator[Entry]:
+    for score, key, fields, checksum in cursor:
+        yield score, key, parse_checked_row(key, fields, checksum)
