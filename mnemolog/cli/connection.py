@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import argparse
 import logging
+import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
@@ -49,6 +52,16 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
 
 
 @contextmanager
+def announce_new_folder(folder: Path) -> Iterator[None]:
+    """Say if the block has created a data folder. A forgotten or mistyped `--data` would otherwise go unnoticed."""
+    database = folder / "mnemolog.db"
+    existed = os.path.exists(database)  # noqa: PTH110 -- unlike `Path.exists`, it never raises
+    yield
+    if not existed and os.path.exists(database):  # noqa: PTH110 -- as above
+        sys.stderr.write(f"mnemolog: created a new data folder in {folder.absolute()}; use --data to choose another\n")
+
+
+@contextmanager
 def open_memory(settings: Settings, options: argparse.Namespace) -> Iterator[Memory]:
     """Open the memory, without the log messages that are meant for a server's operator."""
     # A program on a folder records its reads only if it asks to, but a command does so by default.
@@ -57,7 +70,10 @@ def open_memory(settings: Settings, options: argparse.Namespace) -> Iterator[Mem
     level = logger.level
     logger.setLevel(max(logging.WARNING, level))
     try:
-        with Memory(**read_client_arguments(settings, options)) as memory:
+        arguments = read_client_arguments(settings, options)
+        with announce_new_folder(settings.data):
+            memory = Memory(**arguments)
+        with memory:
             yield memory
     finally:
         logger.setLevel(level)

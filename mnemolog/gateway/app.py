@@ -289,9 +289,21 @@ class _Endpoint:
 
 
 def _answer_framework_error(path: str, error: HTTPException) -> Response:
-    details = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
-    details |= {404: UNKNOWN_PATH} if path.startswith(PREFIX) else {}
-    details[405] = "this path does not take this method"
-    return error_response(
-        error.status_code, details.get(error.status_code, "the request cannot be served"), path, headers=error.headers
-    )
+    details = {404: _explain_unknown_path(path), 405: "this path does not take this method"}
+    detail = details.get(error.status_code, "the request cannot be served")
+    return error_response(error.status_code, detail, path, headers=error.headers)
+
+
+def _explain_unknown_path(path: str) -> str:
+    """Return the message of a 404, with advice for the API that the path seems to belong to."""
+    if path.startswith(PREFIX):
+        return f"{UNKNOWN_PATH}. See /docs for all routes"
+
+    advice = ""
+    if path.startswith("/api/v2/"):
+        advice = "" if path.endswith("/") else "; paths under /api/v2 end with a slash"
+    elif path.startswith("/health"):
+        advice = "; use /health/live or /health/ready"
+    elif path.endswith("/"):
+        advice = "; try it without the trailing slash"
+    return f"there is nothing at this path{advice}. See /docs for all routes"

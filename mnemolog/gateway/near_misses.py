@@ -5,7 +5,7 @@ Unrelated parameters, such as those of caches and proxies, are ignored.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Literal
 
@@ -36,6 +36,9 @@ _MODES = ("as_of", "dry_run")
 _TRIALS = {"dryrun", "preview"}
 _FIRST_PAGE = {("offset", "0"), ("skip", "0"), ("page", "1")}
 _MAX_UNKNOWN = 32
+_NATIVE_NAMES = frozenset(("user", "agent", "text", "key", "where", "limit", "conversation"))
+"""Arguments that mnemolog's own routes have, and those of SAP's API lack."""
+_NATIVE_PATHS = {"/v1/memories": "/memories", "/v1/messages": "/conversations"}
 
 
 def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]]) -> None:
@@ -52,7 +55,8 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
         refuse_trial({name: query[name][-1] for name in unknown}, known_names, "query")
     for name in unknown:
         if (name, query[name][-1]) not in _FIRST_PAGE and _would_count(operation, name, known_names, query):
-            raise invalid(describe_unknown("parameter", name, known_names), "query", name, kind="extra_forbidden")
+            detail = describe_unknown("parameter", name, known_names) + _point_to_native(operation.path, query)
+            raise invalid(detail, "query", name, kind="extra_forbidden")
 
 
 def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Sequence[str]) -> None:
@@ -65,7 +69,8 @@ def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Seque
     for name in islice(unknown, _MAX_UNKNOWN):
         intended_name = _guess_on_route(path, name, known_names)
         if intended_name is not None and intended_name not in body:
-            raise invalid(describe_unknown("field", name, known_names), "body", name, kind="extra_forbidden")
+            detail = describe_unknown("field", name, known_names) + _point_to_native(path, body)
+            raise invalid(detail, "body", name, kind="extra_forbidden")
 
 
 def refuse_trial(arguments: Mapping[str, object], known_names: Sequence[str], place: Literal["query", "body"]) -> None:
@@ -75,6 +80,14 @@ def refuse_trial(arguments: Mapping[str, object], known_names: Sequence[str], pl
             unknown = describe_unknown("parameter" if place == "query" else "field", name, known_names)
             detail = f"{unknown}; nothing was done"
             raise invalid(detail, place, name, kind="extra_forbidden")
+
+
+def _point_to_native(path: str, names: Iterable[str]) -> str:
+    """Return a hint for a caller who has put `/v1` before one of our own routes; otherwise ""."""
+    for sap_path, native_path in _NATIVE_PATHS.items():
+        if path.startswith(sap_path) and not _NATIVE_NAMES.isdisjoint(names):
+            return f". {sap_path} serves SAP's SDK; for mnemolog's own API, use {native_path} (see /docs)"
+    return ""
 
 
 def _guess_on_route(path: str, name: str, known_names: Sequence[str]) -> str | None:

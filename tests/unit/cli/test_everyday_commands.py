@@ -130,6 +130,29 @@ def test_a_person_with_only_messages_does_not_look_empty(tmp_path, monkeypatch, 
         assert "messages" not in read_hint("search daughter --user ann") + read_hint("list --user ann")
 
 
+def test_a_search_whose_hits_lack_the_query_suggests_messages(run, capsys):
+    with Memory("mnemolog-data") as memory:
+        for user in ("ann", "bob"):
+            memory.add("The daughter is allergic to peanuts.", user=user)
+        memory.conversation("monday", user="ann").add("user", "My daughter is called Mia.")
+
+        assert main(["search", "daughter Mia", "--user", "ann", "--json"]) == 0
+        printed = capsys.readouterr()
+        assert len(json.loads(printed.out)) == 1
+        assert "--messages" in printed.err
+
+        assert main(["search", "daughter Mia", "--user", "bob"]) == 0
+        assert "--messages" not in capsys.readouterr().err  # Bob has none.
+
+
+def test_only_the_command_that_creates_a_folder_says_so(run, capsys, tmp_path):
+    assert main(["add", "Likes tea."]) == 0
+    assert f"created a new data folder in {tmp_path / 'mnemolog-data'}" in capsys.readouterr().err
+
+    assert main(["add", "Likes cake."]) == 0
+    assert "data folder" not in capsys.readouterr().err
+
+
 def test_an_error_names_the_options_and_the_command_that_was_meant(run):
     assert "`mnemolog people erase 'Ann B' --dry-run`" in run("forget", "--user", "Ann B", code=1)
     assert "--about cannot be combined" in run("forget", "--about", "x", "--containing", "y", code=1)

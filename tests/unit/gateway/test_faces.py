@@ -95,6 +95,33 @@ def test_a_path_that_leads_nowhere_is_404_without_a_redirect(path: str) -> None:
     checked(response)
 
 
+@pytest.mark.parametrize(
+    ("path", "advice"),
+    [
+        ("/remember", "nothing at this path. See"),
+        ("/health", "/health/ready"),
+        ("/v1/memories/", "without the trailing slash"),
+        (SPACE.rstrip("/"), "end with a slash"),
+        ("/openai/v1/responses", "Chat Completions"),
+    ],
+)
+def test_an_unknown_route_names_the_docs(path: str, advice: str) -> None:
+    text = Server().send("GET", path).text
+    assert advice in text
+    assert "/docs" in text
+
+
+def test_our_own_fields_on_saps_route_lead_to_our_own_route() -> None:
+    server = Server()
+    assert "use /memories" in server.send("POST", "/v1/memories", json={"text": "Likes tea.", "user": "ada"}).text
+    assert "use /memories" in server.send("POST", "/v1/memories/search", json={"query": "drinks", "user": "ada"}).text
+    assert "use /memories" in server.send("GET", "/v1/memories?user=ada").text
+
+    misspelt = server.send("POST", "/v1/memories", json={"agentID": "planner", "invokerId": "ada", "content": "c"})
+    assert "did you mean `invokerID`" in misspelt.text
+    assert "use /memories" not in misspelt.text
+
+
 @pytest.mark.parametrize("method", ["PUT", "OPTIONS", "TRACE", "FOO"])
 def test_a_method_that_is_not_there_is_405(method: str) -> None:
     """The 405 has a body, and names all methods of the path."""
