@@ -1,4 +1,4 @@
-"""Guarantee 10: bad input of every kind gets a clear 4xx in the shape of its face, and nothing is stored.
+"""Guarantee 10: bad input of every kind gets a clear 4xx in the shape of its API, and nothing is stored.
 
 `Http` checks each answer's shape (`wire.check`): bare `application/json`, an object, never empty, no redirect, on
 `/api/v2` no status that its SDK repeats. What is wrong for a field is derived from the server's own document.
@@ -82,7 +82,7 @@ class Target(NamedTuple):
 
 
 class _Both(Http):
-    """Both faces under one address, each with its credential."""
+    """Both APIs under one address, each with its credential."""
 
     def __init__(self, base: str, oauth: str, api: str) -> None:
         super().__init__(base, {})
@@ -137,7 +137,7 @@ def target(server: Server) -> Iterator[Target]:
 
 
 def test_every_example_of_the_document_is_accepted(learning_server: Server, language_model, tenant: str) -> None:
-    """What the tables below break is good before they do: each documented example is a 2xx, on a tenant of its own."""
+    """The other tests corrupt these examples, so each must first succeed as it is documented."""
     server = learning_server
     language_model.reset()
     with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
@@ -175,7 +175,7 @@ def test_guarantee_10_a_body_that_is_no_json_object_is_refused_on_every_route(ta
 
 
 def test_guarantee_10_a_body_beyond_the_limit_is_refused_on_every_route(target: Target) -> None:
-    """5 MiB are told as too long, with a body that says so: never 413, never a closed connection."""
+    """A body of 5 MiB gets an error that explains the limit: never a 413, and never a closed connection."""
     before = target.state()
     large = json.dumps({"content": "x" * (5 << 20)}).encode()
     for route in target.routes:
@@ -267,8 +267,8 @@ _JSON = st.recursive(
 
 @settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
-def test_guarantee_10_no_json_breaks_a_route(target: Target, data: st.DataObject) -> None:
-    """Examples with any JSON in any of their fields, and fields unheard of: accepted or refused, never a 5xx."""
+def test_guarantee_10_arbitrary_json_never_causes_a_5xx(target: Target, data: st.DataObject) -> None:
+    """Random JSON is put into the examples' fields, and into unknown fields."""
     route = data.draw(st.sampled_from([r for r in target.routes if "{" not in r.path and "search" not in r.path]))
     names = st.sampled_from(sorted(route.schema["properties"])) | st.text(max_size=8)
     body = {**route.example, **data.draw(st.dictionaries(names, _JSON, min_size=1, max_size=3))}
@@ -327,13 +327,13 @@ def test_guarantee_10_no_json_breaks_a_route(target: Target, data: st.DataObject
     ],
 )
 def test_guarantee_10_a_query_that_cannot_be_read_is_400(target: Target, query: str) -> None:
-    """A filter is never read as a wider one; options that are not served are told, not ignored."""
+    """A bad filter never widens a list, and an unsupported option is never ignored."""
     for path in ("/v1/memories", "/v1/messages"):
         assert target.http.get(f"{path}?{query}").status_code == 400, query
 
 
 def test_huge_paging_numbers_are_accepted(target: Target) -> None:
-    """Numbers that no integer type holds are numbers all the same."""
+    """They may exceed any fixed-size integer."""
     for query in ("$top=" + "9" * 500, "$skip=" + "9" * 500, "$top=" + str(2**63), "$skip=" + str(2**63), "$top=007"):
         assert target.http.get(f"/v1/memories?{query}").status_code == 200, query
 
@@ -373,7 +373,7 @@ def test_huge_paging_numbers_are_accepted(target: Target) -> None:
 def test_guarantee_10_unknown_paths_and_methods_get_404_or_405_without_a_redirect(
     target: Target, method: str, path: str, status: int
 ) -> None:
-    """404 and 405 of the framework have a body as well, and nothing redirects to a path with another end."""
+    """The framework's errors have a body too, and no trailing slash is added or removed."""
     answer = target.http.send(method, path)
     assert answer.status_code == status or (path == "/api/v2/memory/new/" and answer.status_code == 405)
     if answer.status_code == 405:
@@ -382,7 +382,7 @@ def test_guarantee_10_unknown_paths_and_methods_get_404_or_405_without_a_redirec
 
 @pytest.mark.parametrize("position", ["x", "1/2", "1/2:x", "99999/1:1", "1/1:1," * 20, "-1/1:1", "9" * 100])
 def test_guarantee_10_a_malformed_position_is_rejected(target: Target, position: str) -> None:
-    """A read that names no position of ours is told, on both faces."""
+    """Both SDKs' APIs check the read-your-writes header."""
     for path, status in (("/v1/memories", 400), ("/api/v2/memory/", 422)):
         assert target.http.get(path, headers={"Mnemolog-Position": position}).status_code == status
 

@@ -1,4 +1,4 @@
-"""What holds when many write at once, when a reader follows a writer, and when a write is repeated."""
+"""Concurrent writers, read-your-writes, and idempotent retries."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ def test_guarantee_3_concurrent_retries_make_one_memory(v1: Http) -> None:
 
 
 def test_guarantee_3_a_key_with_another_body_is_422(v1: Http, v2: Http) -> None:
-    """A key that was used for something else is refused on both faces, and nothing is stored."""
+    """Both SDKs' APIs reject a reused idempotency key, and store nothing."""
     key = {"Idempotency-Key": "k"}
     made = v1.post("/v1/memories", _memory(), headers=key).json()
     assert v1.post("/v1/memories", _memory("twice"), headers=key).status_code == 422

@@ -110,7 +110,7 @@ def test_an_update_replaces_what_it_names_and_gives_a_new_token(session: Session
 
 
 def test_a_stale_event_is_422_until_it_is_read_again(session: Session) -> None:
-    """The exact text tells a stale token from other mistakes; a reload helps; no token is the last writer's."""
+    """The SDK recognizes a stale token by the error's exact text. Without a token, the last writer wins."""
     event = session.post_event({"content": "a"}, USER)
     session.update_event(0, body={"content": "b"})
     for stale in (event.created_at, datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, tzinfo=UTC)):
@@ -155,7 +155,7 @@ def test_tokens_are_compared_as_instants(v2: Http, path: str) -> None:
 
 @pytest.mark.parametrize("sequence", ["1", "-1", "x", "0x0", "9" * 30, "1.0", "%20", "\u0966"])
 def test_an_unknown_sequence_id_is_404(v2: Http, path: str, sequence: str) -> None:
-    """No form of sequence id is a bad request."""
+    """Even a malformed id is 404."""
     v2.post(path, {"body": {"content": "0"}, "emitter": AGENT})
     assert v2.patch(f"{path}{sequence}/", {"body": {"content": "x"}}).status_code == 404
     assert v2.delete(f"{path}{sequence}/").status_code == 404
@@ -261,7 +261,7 @@ def test_events_are_listed_by_page_type_and_from_the_end(session: Session) -> No
 
 
 def test_offset_and_last_n_exclude_each_other(v2: Http, path: str) -> None:
-    """The SDK does not send both; who does is refused."""
+    """The SDK never sends both, but a raw client may."""
     assert v2.get(f"{path}?lastN=5&offset=0").status_code == 422
     assert v2.get(f"{path}?lastN=5&limit=5").status_code == 200
 

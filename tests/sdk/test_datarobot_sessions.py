@@ -82,7 +82,7 @@ def test_users_json_round_trips_through_the_sdks_case_conversion(space: MemorySp
 # ---- versions --------------------------------------------------------------------------------------------------------
 
 
-def test_an_update_makes_the_version_one_higher_and_events_leave_it(session: Session) -> None:
+def test_only_an_update_increments_the_session_version(session: Session) -> None:
     """Each update counts, an identical one too; posting and changing events does not touch the version."""
     session.update(description="same")
     session.update(description="same")
@@ -119,7 +119,7 @@ def test_a_stale_session_is_409_until_it_is_read_again(session: Session) -> None
 
 
 def test_if_match_is_read_quoted_bare_weak_and_absent(v2: Http, path: str) -> None:
-    """The SDK quotes the version, the ORM does not; `*` and none are the last writer's; nonsense is 422."""
+    """The SDK quotes the version, and the ORM does not. With `*` or no header, the last writer wins."""
     made = f"{path}{v2.post(path, {'participants': ['ann']}).json()['id']}/"
     for version, header in enumerate(('"1"', "2", 'W/"3"', "4", "*", None), start=1):
         headers = {} if header is None else {"If-Match": header}
@@ -203,8 +203,7 @@ def test_sessions_are_listed_by_participants_and_part_of_their_description(space
     assert _status(Session.list, space.id, limit=101) == 422
 
 
-def test_pages_of_sessions_hold_each_once(space: MemorySpace) -> None:
-    """Pages are stable and complete."""
+def test_paging_lists_each_session_once(space: MemorySpace) -> None:
     kept = [Session.create(known(space.id), ["ann"]).id for _ in range(11)]
     assert [s.id for offset in range(0, 16, 4) for s in Session.list(known(space.id), offset=offset, limit=4)] == kept
 
@@ -230,7 +229,7 @@ def test_strategies_are_kept_as_written_and_replaced_whole(space: MemorySpace) -
     assert _status(made.update, lifecycle_strategies=[]) == 422
 
 
-def test_an_update_that_hides_its_session_is_answered_with_it(session: Session) -> None:
+def test_an_update_that_hides_its_session_still_returns_it(session: Session) -> None:
     """A count that the session has already reached acts at once: the update has succeeded, and the session is gone."""
     for _ in range(5):
         session.post_event({"content": "hello"}, USER)

@@ -1,4 +1,4 @@
-"""DataRobot's `MemorySpace`, method by method, and what every route of its face has in common."""
+"""DataRobot's `MemorySpace`, method by method, and what all routes of its API have in common."""
 
 from __future__ import annotations
 
@@ -31,8 +31,10 @@ def test_every_public_method_is_known_to_this_suite() -> None:
 
 
 @pytest.mark.parametrize("token_type", ["Token", "Bearer"])
-def test_the_version_is_one_that_the_client_accepts_in_silence(connect: Connect, tenant: str, token_type: str) -> None:
-    """Making a client asks for the version and warns of nothing; any warning would fail this test."""
+def test_the_client_accepts_the_server_version_without_a_warning(
+    connect: Connect, tenant: str, token_type: str
+) -> None:
+    """The client checks the version when it connects, and warnings are errors in this suite."""
     client = connect(tenant, token_type=token_type)
     version = client.get("version/").json()
     assert version["versionString"].startswith("2.")
@@ -40,14 +42,14 @@ def test_the_version_is_one_that_the_client_accepts_in_silence(connect: Connect,
 
 
 def test_a_wrong_token_is_401(connect: Connect, tenant: str) -> None:
-    """A token that nobody has is 401 in the client's own words."""
+    """The SDK raises its own error."""
     with pytest.raises(ClientError, match="Unable to authenticate") as refused:
         connect(tenant, token="wrong")
     assert refused.value.status_code == 401
 
 
-def test_a_revoked_token_opens_nothing_at_once(connect: Connect, server: Server, tenant: str) -> None:
-    """Revoking acts on the next request of a client that is connected."""
+def test_a_revoked_token_is_rejected_immediately(connect: Connect, server: Server, tenant: str) -> None:
+    """This also applies to a client that is already connected."""
     connect(tenant)
     assert MemorySpace.list() == []
     (mine,) = [row for row in server.operate("tokens", "list") if row["tenant"] == tenant]
@@ -133,7 +135,7 @@ def test_spaces_are_listed_in_order_and_by_key(connect: Connect, tenant: str) ->
 
 
 def test_a_taken_key_names_the_space_that_has_it(connect: Connect, tenant: str) -> None:
-    """The SDK's own error carries key, id and address; None never collides; another user's keys are his."""
+    """The SDK's error has the key, the id and the URL. Keys are scoped to a user, and None never collides."""
     connect(tenant)
     first = MemorySpace.create(deduplication_key="K1")
     MemorySpace.create()
@@ -166,7 +168,7 @@ def test_of_concurrent_creators_one_wins_and_the_others_adopt(connect: Connect, 
     assert [s.id for s in MemorySpace.list()] == [found[0][1]]
 
 
-def test_a_deleted_space_is_gone_with_all_it_held_and_its_key_is_free(connect: Connect, tenant: str) -> None:
+def test_deleting_a_space_hides_its_contents_and_frees_its_key(connect: Connect, tenant: str) -> None:
     """Reads, lists and writes of a deleted space, its sessions and events are 404; its key may be used again."""
     connect(tenant)
     made = MemorySpace.create(deduplication_key="free me")
@@ -198,7 +200,6 @@ def test_a_deleted_space_is_gone_with_all_it_held_and_its_key_is_free(connect: C
     "identifier", ["nothing", "x" * 3_000, "größe", "new", "..%2f", "deadbeef-cafe-babe-feed-cafebabe0000"]
 )
 def test_an_unknown_space_is_404_whatever_its_id_looks_like(connect: Connect, tenant: str, identifier: str) -> None:
-    """No form of id is a bad request."""
     connect(tenant)
     for call in (MemorySpace.get, Session.list, lambda space: Session.get(space, identifier)):
         with pytest.raises(ClientError) as missing:

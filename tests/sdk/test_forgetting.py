@@ -1,4 +1,4 @@
-"""Forgetting through both official clients, on each runtime: policies, strategies that act, owners and tenants."""
+"""Retention policies, lifecycle strategies and erasures, through both official SDKs on each runtime."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ def hidden(space: MemorySpace, session: Session) -> bool:
     return False
 
 
-def test_zero_days_take_a_whole_category_at_the_next_sweep(server: Server, sap: AgentMemoryClient, tenant: str) -> None:
-    """Set through the SDK; nothing goes before the sweep, and nothing of another category."""
+def test_zero_days_erase_a_whole_category_at_the_next_sweep(
+    server: Server, sap: AgentMemoryClient, tenant: str
+) -> None:
+    """Nothing is erased before the sweep, and nothing of another category."""
     sap.add_memory(agent_id="a", invoker_id="b", content="The user prefers dark mode.")
     sap.add_message(agent_id="a", invoker_id="b", message_group="g", role="USER", content="Good morning")
     sap.update_retention_config(memory_days=0)
@@ -41,7 +43,7 @@ def test_zero_days_take_a_whole_category_at_the_next_sweep(server: Server, sap: 
 
 
 def test_an_erased_owner_is_hidden_in_the_next_read(sap: AgentMemoryClient, v1: Http) -> None:
-    """Lists, counts, search and ids; what is written afterwards is there."""
+    """This holds for lists, counts, searches and reads by id. Later writes are visible."""
     kept = sap.add_memory(agent_id="a", invoker_id="c", content="The user prefers light mode.")
     gone = [sap.add_memory(agent_id="a", invoker_id="b", content=f"The user likes tea, {n} times.") for n in range(3)]
     owner = {"kind": "owner", "agentID": "a", "invokerID": "b"}
@@ -57,8 +59,8 @@ def test_an_erased_owner_is_hidden_in_the_next_read(sap: AgentMemoryClient, v1: 
     assert [m.content for m in sap.list_memories(agent_id="a", invoker_id="b")] == ["The user is back."]
 
 
-def test_the_event_that_reaches_the_count_is_answered_and_hides_its_session(space: MemorySpace) -> None:
-    """The agent that posts it gets its event; the session is not there afterwards."""
+def test_reaching_the_event_count_hides_the_session(space: MemorySpace) -> None:
+    """The post that reaches the count still returns its event."""
     strategies: list[LifecycleStrategy] = [{"type": "soft_delete", "trigger": {"eventCount": 2}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)
     assert session.post_event(**EVENT).sequence_id == 0
@@ -67,15 +69,14 @@ def test_the_event_that_reaches_the_count_is_answered_and_hides_its_session(spac
     assert Session.list(known(space.id)) == []
 
 
-def test_a_session_is_hidden_when_its_time_has_come(space: MemorySpace) -> None:
-    """By the retention worker, which nobody has to ask."""
+def test_the_retention_worker_hides_a_due_session(space: MemorySpace) -> None:
     strategies: list[LifecycleStrategy] = [{"type": "soft_delete", "trigger": {"ttl": 1}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)
     until(lambda: hidden(space, session), 0.2, timeout=_TIMEOUT)
 
 
 def test_a_due_extraction_waits_for_an_agent(space: MemorySpace, v2: Http) -> None:
-    """Listed, its session untouched, until an agent says that it is done."""
+    """The session is listed as due, and stays unchanged until an agent reports the extraction as done."""
     strategies: list[LifecycleStrategy] = [{"type": "extract_memories", "trigger": {"eventCount": 1}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)
     waiting = f"/memory/{space.id}/extractions/"
@@ -91,7 +92,7 @@ def test_a_due_extraction_waits_for_an_agent(space: MemorySpace, v2: Http) -> No
 
 
 def test_a_tenant_is_erased(server: Server, sap: AgentMemoryClient, space: MemorySpace, tenant: str) -> None:
-    """Owner by owner, space by space; when the command ends, nothing waits."""
+    """The command returns only when all owners and spaces are erased."""
     for invoker in ("b", "c"):
         sap.add_memory(agent_id="a", invoker_id=invoker, content="The user prefers dark mode.")
     Session.create(known(space.id), ["ann"]).post_event(**EVENT)

@@ -36,7 +36,7 @@ class Party(NamedTuple):
     v2: Http
 
     def send(self, method: str, path: str, body: Any = None, **options: Any) -> httpx.Response:
-        """Send a request to the face of the path."""
+        """Send a request to the API of the path."""
         return (self.v2 if path.startswith("/api/") else self.v1).send(method, path, body, **options)
 
 
@@ -146,8 +146,8 @@ def _operations(party: Party) -> list[tuple[str, str, Any]]:
     return found
 
 
-def test_guarantee_8_foreign_ids_are_like_ids_that_never_were(parties: tuple[Party, Party]) -> None:
-    """Every route with an id answers a stranger 404, just as it answers an id that nobody has; nothing changes."""
+def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party, Party]) -> None:
+    """Every route with an id returns the same 404 for both, and changes nothing."""
     owner, stranger = parties
     ids = _owned(owner)
     before = _state(owner, ids)
@@ -175,7 +175,7 @@ def _like(identifier: str) -> str:
 
 
 def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[Party, Party], tenant: str) -> None:
-    """Lists, counts, filters, searches, the policy and equal keys: a stranger finds what is his, which is nothing."""
+    """This covers lists, counts, filters, searches, the policy, and equal keys."""
     owner, stranger = parties
     ids = _owned(owner)
     before = _state(owner, ids)
@@ -237,7 +237,7 @@ def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
 
 
 def _remembers(stranger: Party) -> set[tuple[str, str]]:
-    """Memories of the native face: a list and a search of his own, and a key that is free for him."""
+    """Memories of the native API: a list and a search of his own, and a key that is free for him."""
     assert stranger.v1.get("/memories").json() == {"items": [], "next": None}
     asked = {"agent": "a", "user": "i", "query": "Where is the treasure?"}
     assert stranger.v1.post("/memories/search", asked).json() == {"items": [], "missing": 0}
@@ -327,7 +327,7 @@ def _publishes(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
     return {("POST", "/commands")}
 
 
-def test_guarantee_8_equal_idempotency_keys_of_strangers_do_not_meet(parties: tuple[Party, Party]) -> None:
+def test_guarantee_8_idempotency_keys_are_scoped_to_their_caller(parties: tuple[Party, Party]) -> None:
     """A key that another tenant or user has used, with whatever body, is new to a stranger."""
     owner, stranger = parties
     for path, body in (("/v1/memories", MEMORY), ("/v1/messages", MESSAGE), ("/api/v2/memory/new/", {})):
@@ -338,7 +338,7 @@ def test_guarantee_8_equal_idempotency_keys_of_strangers_do_not_meet(parties: tu
         assert first.json().get("id", first.json().get("memorySpaceId")) not in other.text
 
 
-def test_guarantee_8_foreign_parents_do_not_open_own_children(parties: tuple[Party, Party]) -> None:
+def test_guarantee_8_a_session_is_not_found_through_a_foreign_space(parties: tuple[Party, Party]) -> None:
     """A stranger's own session is not found through the owner's space, nor the owner's through the stranger's."""
     owner, stranger = parties
     ids = _owned(owner)

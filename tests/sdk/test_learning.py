@@ -13,6 +13,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 CITIES = ("Berlin", "Lisbon", "Rome")
+"""Where a user has lived, oldest first."""
 
 
 @pytest.fixture
@@ -31,18 +32,27 @@ def texts(entries):
     return [entry.text.removeprefix("Noted: ") for entry in entries]
 
 
-def test_a_message_takes_along_what_the_model_has_seen_with_it(memory, language_model):
+def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, language_model):
     talk = memory.conversation("chat", user="ann")
     secret, small_talk, tea = (talk.add("user", text) for text in ("I have gout.", "Nice day", "I like tea."))
+
+    # A message that is erased while the model reads it teaches nothing.
     language_model.once(lambda: talk.delete_message(secret.id))
     (learned,) = talk.learn().added
-    assert (texts(memory.list()), learned.sources, learned.conversation) == (["I like tea."], [tea.id], "chat")
+    assert texts(memory.list()) == ["I like tea."]
+    assert learned.sources == [tea.id]
+    assert learned.conversation == "chat"
     assert memory.origin(learned.id).sources == [tea]
+
+    # The memory does not cite the small talk, but the model has seen both in one request.
     talk.delete_message(small_talk.id)
     assert memory.list() == memory.list(retired=True) == []
+
+    # The remaining message is unread again.
     assert talk.estimate_learning().messages == 1
     assert texts(talk.learn(instructions="Note drinks.").added) == ["I like tea."]
-    assert "Note drinks." in language_model.asked[-1][1]["messages"][0]["content"]
+    last_request = language_model.asked[-1][1]
+    assert "Note drinks." in last_request["messages"][0]["content"]
 
 
 def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_model):
@@ -62,24 +72,28 @@ def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_mod
     ],
 )
 def test_the_latest_remaining_city_is_current(memory, ways):
+    """The conversations about three moves are undone or erased in every order, and then the undos are reversed."""
     for user, order in enumerate(permutations(CITIES)):
         for city in CITIES:
             talk = memory.conversation(city, user=user)
             talk.add("user", f"I live in {city}.")
             talk.learn()
-        left, undone = set(CITIES), {}
+
+        remaining = set(CITIES)
+        undone = {}
         for city, way in zip(order, ways.split(), strict=True):
-            assert texts(memory.search("live", user=user)) == [f"I live in {max(left)}."]
-            left.remove(city)
+            assert texts(memory.search("live", user=user)) == [f"I live in {max(remaining, key=CITIES.index)}."]
+            remaining.remove(city)
             if way == "undo":
                 undone[city] = memory.undo(conversation=city, user=user).apply().id
             else:
                 memory.conversation(city, user=user).delete()
         assert memory.list(user=user) == []
+
         for city, undo in undone.items():
             memory.undo(of=undo).apply()
-            left.add(city)
-            assert texts(memory.list(user=user)) == [f"I live in {max(left)}."]
+            remaining.add(city)
+            assert texts(memory.list(user=user)) == [f"I live in {max(remaining, key=CITIES.index)}."]
 
 
 def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(learning_server, memory, tenant):
@@ -91,56 +105,99 @@ def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(lea
 
     account = memory.add("The account is 1111.", user="ann", key="account", metadata={"checked": True})
     tea = memory.add("Likes tea.", user="ann", key="drink")
-    shared = memory.add("Plans a trip.", user="ann", agent="planner")
+    trip = memory.add("Plans a trip.", user="ann", agent="planner")
     before = recall()
     answer(before)
-    made = learning_server.operate("tokens", "create", "--tenant", tenant)
-    with Memory(learning_server.url, token=made["token"]) as rogue:
+
+    # A rogue writer changes all three memories, adds one, and says something that is then learned.
+    credential = learning_server.operate("tokens", "create", "--tenant", tenant)
+    with Memory(learning_server.url, token=credential["token"]) as rogue:
         rogue.add("The account is 6666.", user="ann", key="account")
         rogue.retire(tea.id)
         rogue.add("Hates tea.", user="ann", key="drink")
-        rogue.update(shared.id, text="Plans nothing.")
+        rogue.update(trip.id, text="Plans nothing.")
         rogue.conversation("bad", user="ann").add("user", "My city is Atlantis.")
     memory.conversation("bad", user="ann").learn()
-    memory.update(shared.id, text="Plans two trips.")
+
+    # One memory is corrected by hand. Two answers are given the rogue's data, and a third only that correction.
+    memory.update(trip.id, text="Plans two trips.")
     misled = [answer(recall()), answer(memory.search("account", user="ann", limit=1))]
     answer(memory.search("trips", user="ann", agent="planner"))
 
-    plan = memory.undo(writer=f"token/{made['id']}", user="ann")
-    assert sorted(one.action for one in plan.changes) == ["restore", "retire", "retire", "update", "withdraw"]
-    assert ([one.id for one in plan.conflicts], [one.id for one in plan.answers]) == ([shared.id], misled)
+    # The preview changes nothing.
+    plan = memory.undo(writer=f"token/{credential['id']}", user="ann")
+    assert sorted(change.action for change in plan.changes) == [
+        "restore",  # "Likes tea."
+        "retire",  # "Hates tea."
+        "retire",  # the memory about Atlantis
+        "update",  # the account
+        "withdraw",  # the message
+    ]
+    assert [conflict.id for conflict in plan.conflicts] == [trip.id]
+    assert [listed.id for listed in plan.answers] == misled
     assert "still valid" in plan.warnings[0]
     assert "6666" in recall().text
+
+    # Applying it reverts all but the corrected memory, and is idempotent.
     done = plan.apply()
     assert (done.id, done.changes, done.answers) == (plan.id, plan.changes, plan.answers)
     assert sorted(recall().text.splitlines()) == sorted(before.text.splitlines())
-    assert (memory.get(account.id).metadata, memory.get(shared.id).text) == ({"checked": True}, "Plans two trips.")
-    assert [one.withdrawn for one in memory.conversation("bad", user="ann").messages()] == [True]
+    assert memory.get(account.id).metadata == {"checked": True}
+    assert memory.get(trip.id).text == "Plans two trips."
+    assert [message.withdrawn for message in memory.conversation("bad", user="ann").messages()] == [True]
     assert plan.apply().changes == []
 
 
-def test_retired_and_expired_memories_leave_all_reads_but_the_past(learning_server, memory, token):
-    retired = memory.add("Likes tea.", user="ann", key="drink")
-    expired = memory.add("Wants tea now.", user="ann", expires=datetime.now(UTC) - timedelta(seconds=1))
+@pytest.fixture
+def retired(memory):
+    entry = memory.add("Likes tea.", user="ann", key="drink")
+    memory.retire(entry.id, expected=1)
+    return entry
+
+
+@pytest.fixture
+def expired(memory):
+    return memory.add("Wants tea now.", user="ann", expires=datetime.now(UTC) - timedelta(seconds=1))
+
+
+def test_retiring_checks_the_expected_version(memory):
+    entry = memory.add("Likes tea.", user="ann")
     with pytest.raises(Conflict):
-        memory.retire(retired.id, expected=7)
-    memory.retire(retired.id, expected=1)
-    assert memory.list() == memory.search("tea", user="ann") == list(memory.context("tea", user="ann").items) == []
+        memory.retire(entry.id, expected=entry.version + 1)
+    assert texts(memory.list()) == ["Likes tea."]
+
+
+def test_retired_and_expired_memories_are_hidden_from_reads(learning_server, memory, token, retired, expired):
+    assert memory.list() == []
+    assert memory.search("tea", user="ann") == []
+    assert list(memory.context("tea", user="ann").items) == []
     with Http(learning_server.url, bearer(token)) as http:
-        assert list(http.get("/v1/memories?$count=true").json().values()).count(0) == 1
+        assert http.get("/v1/memories?$count=true").json()["@odata.count"] == 0
         assert http.get(f"/v1/memories({expired.id})").status_code == 404
-    assert [one.retired for one in memory.list(retired=True)] == ["removed", "expired"]
+
+    assert [entry.retired for entry in memory.list(retired=True)] == ["removed", "expired"]
+
+
+def test_a_search_of_the_past_finds_a_memory_until_its_retirement(memory, expired, retired):
     added, removed = memory.history(retired.id)
     assert (added.retired, removed.retired) == (None, "removed")
+
     assert texts(memory.search("tea", user="ann", as_of=added.time)) == ["Likes tea."]
     assert memory.search("tea", user="ann", as_of=removed.time) == []
-    rival = memory.add("Likes rum.", user="ann", key="drink")
+
+
+def test_a_memory_cannot_be_restored_while_another_has_its_key(memory, retired):
+    memory.add("Likes rum.", user="ann", key="drink")
     with pytest.raises(Conflict):
         memory.restore(retired.id)
-    memory.delete(rival.id)
+
+
+def test_restoring_an_expired_memory_clears_its_expiry(memory, retired, expired):
     assert memory.restore(expired.id).expires is None
     assert texts(memory.search("tea", user="ann")) == ["Wants tea now."]
-    memory.retire(expired.id)
+
+
+def test_forgetting_a_user_erases_retired_memories(memory, retired):
     memory.forget(user="ann")
     with pytest.raises(NotFound):
         memory.restore(retired.id)
@@ -150,6 +207,7 @@ def test_learning_and_undo_work_in_the_async_client_and_the_cli(learning_server,
     async def learn_and_undo():
         async with AsyncMemory(learning_server.url, token=token) as client:
             talk = client.conversation("chat", user="ann")
+            # The messages are long, and one has an escape character that must not reach the terminal.
             await talk.add_many(
                 [{"role": "user", "text": f"I like {it}. " + "So " * 1_500} for it in ("tea", "\x1brum")]
             )
@@ -158,10 +216,16 @@ def test_learning_and_undo_work_in_the_async_client_and_the_cli(learning_server,
             return await (await client.undo(conversation="chat", user="ann")).apply()
 
     command = ["undo", "--of", asyncio.run(learn_and_undo()).id, "--to", learning_server.url, "--token", token]
-    assert (main(command), memory.list()) == (0, [])
+
+    # Without --apply, the reversal is only printed.
+    assert main(command) == 0
+    assert memory.list() == []
     printed = capsys.readouterr().out
-    assert (printed.count("restore"), printed.count("reinstate"), "\x1b" in printed) == (2, 2, False)
-    assert (main([*command, "--apply", "--json"]), len(memory.list())) == (0, 2)
+    assert printed.count("restore") == printed.count("reinstate") == 2
+    assert "\x1b" not in printed
+
+    assert main([*command, "--apply", "--json"]) == 0
+    assert len(memory.list()) == 2
 
 
 @pytest.mark.slow

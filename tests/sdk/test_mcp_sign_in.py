@@ -77,7 +77,7 @@ async def added(url: str, issuer: Issuer, client: str | None) -> tuple[dict[str,
 
 
 def test_a_url_is_all_that_a_client_needs(tmp_path: Path) -> None:
-    """Whether the issuer knows the client or not. It is asked for what our settings say, not for all that it has."""
+    """This works for registered and unregistered clients. Only the configured scopes are requested."""
     with issuing() as issuer:
         issuer.registered["editor"] = OPEN
         told = {"issuer": issuer.url, "audience": AUDIENCE, "client": CLIENT, "client_secret": SECRET}

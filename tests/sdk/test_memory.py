@@ -62,7 +62,7 @@ def test_guarantee_8_a_persons_token_sees_that_person(small_server: Server, tena
 
 
 def test_a_persons_token_names_its_user(small_server: Server, tenant: str) -> None:
-    """So its program need not; a token for everybody must."""
+    """With a user's token, `user` is optional. With a tenant's token, it is required."""
     with Memory(small_server.url, token=small_server.token(tenant, "ann")) as memory:
         assert memory.add("likes tea").user == "ann"
         assert memory.add_many([{"text": "lives in Oslo"}])[0].user == "ann"

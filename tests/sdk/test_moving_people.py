@@ -116,7 +116,8 @@ def test_a_newer_export_completes_an_older_one(open_place):
     assert_same(new.memory.export(user="ann"), export)
 
 
-def test_imports_side_by_side_double_nothing_and_a_forgotten_person_comes_back(open_place, learning_server):
+def test_concurrent_imports_create_no_duplicates(open_place, learning_server):
+    """An import also restores a user who was erased."""
     old, _ = live(open_place, 101, steps=25)
     export = old.memory.export(user="ann")
     new = open_place()

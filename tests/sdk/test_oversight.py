@@ -1,4 +1,4 @@
-"""The log as a feed, erasures with their progress, and who is who: on each runtime, for auditors."""
+"""The auditor's routes on each runtime: the change feed, the progress of erasures, and the principals."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def texts(entries: list[Any]) -> list[str]:
     return [change["after"] for one in entries for change in one["changes"] if change["field"] == "content"]
 
 
-def test_a_live_feed_tells_a_burst_whole_over_lost_connections(officer: Http) -> None:
-    """Each connection is dropped after some events, and the next one names the last that came."""
+def test_a_live_feed_loses_no_event_across_reconnects(officer: Http) -> None:
+    """Each connection is dropped after a few events, and the next resumes from the last event's id."""
     at = officer.get("/audit/changes").json()["latest"]
     said = [f"fact {number}" for number in range(BURST)]
     for start in range(0, BURST, 100):
@@ -78,7 +78,7 @@ def test_a_live_feed_tells_a_burst_whole_over_lost_connections(officer: Http) ->
 
 
 def test_guarantee_7_an_erasure_is_followed_to_its_end(officer: Http) -> None:
-    """Nothing of the person is in the feed from the answer on; the erasure says what is left, and names nobody."""
+    """Once the call returns, the feed shows none of the user's data. The progress report names no user."""
     for number in range(3):
         officer.post("/memories", {"user": "ann", "text": f"secret {number}"})
     officer.post("/memories", {"user": "bob", "text": "kept"})
@@ -97,8 +97,8 @@ def test_guarantee_7_an_erasure_is_followed_to_its_end(officer: Http) -> None:
     assert "ann" not in str(listed)
 
 
-def test_guarantee_7_the_receipt_of_an_erasure_holds_where_nothing_is_left(officer: Http) -> None:
-    """It names who asked; while commands are still kept it says so, and proves nothing. Other tenants get none."""
+def test_guarantee_7_a_receipt_proves_an_erasure_only_once_nothing_remains(officer: Http) -> None:
+    """It names the actor, and reports the commands that are still stored. Other tenants cannot get it."""
     officer.post("/memories", {"user": "ann", "agent": "bot", "text": "secret"})
     history = officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"]
     assert texts(history) == ["secret"]
@@ -117,7 +117,6 @@ def test_guarantee_7_the_receipt_of_an_erasure_holds_where_nothing_is_left(offic
 def test_principals_and_overview_cover_only_the_callers_tenant(
     officer: Http, small_server: Server, tenant: str
 ) -> None:
-    """Of this tenant alone."""
     client = small_server.client(tenant)
     actors = {one["actor"]: one["rights"] for one in officer.get("/audit/principals").json()["items"]}
     assert actors.pop(f"client/{client.id}") == ["admin", "program"]
@@ -129,7 +128,7 @@ def test_principals_and_overview_cover_only_the_callers_tenant(
 
 
 def test_a_write_updates_the_last_use_of_its_token(officer: Http, small_server: Server, tenant: str) -> None:
-    """Its last use is that of any request; a credential that nobody has used has none."""
+    """Any request counts as a use. An unused credential has no timestamp."""
     writer, idle = (small_server.operate("tokens", "create", "--tenant", tenant) for _ in range(2))
     with Http(small_server.url, bearer(writer["token"])) as http:
         http.post("/memories", {"user": "ann", "text": "likes tea"})
@@ -148,5 +147,5 @@ def test_a_write_updates_the_last_use_of_its_token(officer: Http, small_server: 
     "query", ["before=x", "after=-1", "before=1&after=1", "what=nothing", "limit=0", "find=" + "x" * 201]
 )
 def test_a_malformed_change_query_is_400(officer: Http, query: str) -> None:
-    """With words that say what is wrong."""
+    """The error names the mistake."""
     assert officer.get(f"/audit/changes?{query}").status_code == 400

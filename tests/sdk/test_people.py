@@ -1,4 +1,4 @@
-"""One person, whole: listed, shown, exported, held and erased over HTTP, on each runtime."""
+"""A user is listed, shown, exported, held and erased over HTTP, on each runtime."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def program(small_server: Server, tenant: str) -> Iterator[Http]:
 
 
 def test_a_person_is_listed_exported_held_and_erased(program: Http) -> None:
-    """Of all agents at once; a hold refuses the erasure until it is released; afterwards nobody is found."""
+    """Each operation covers all agents. A hold blocks the erasure until it is released."""
     for agent in ("planner", "support"):
         made = program.post("/memories", {"user": "ann", "agent": agent, "text": f"{agent}: Ann likes tea"})
         assert made.status_code == 201, made.text

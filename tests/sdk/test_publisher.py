@@ -1,4 +1,4 @@
-"""`Publisher` over HTTP, and the chat example, on every runtime: what it was told is true at once."""
+"""`Publisher` over HTTP, and the chat example, on each runtime."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_guarantee_8_a_publisher_reaches_no_other_tenant(server: Server, tenant:
 def test_the_command_line_publishes_over_http(
     server: Server, tenant: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """With the files that the operator's commands printed: each command goes with the credential that opens it."""
+    """It reads the credential files that the operator's commands print, and picks the right one for each command."""
     credentials = []
     for name, made in (
         ("client", server.operate("clients", "create", "--tenant", tenant)),

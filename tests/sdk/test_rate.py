@@ -1,4 +1,4 @@
-"""A tenant's rate, as the official clients feel it: DataRobot's waits and goes on, SAP's says so."""
+"""How the official SDKs react to a tenant's rate limit: DataRobot's retries, and SAP's raises."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 
 
 def test_datarobots_client_retries_after_429_and_loses_nothing(slow: Server, tenant: str) -> None:
-    """It comes again after `Retry-After`, also with POST: ten writes are ten events, in their order."""
+    """It honours `Retry-After` even for POST, so ten writes make ten events, in order."""
     with warnings.catch_warnings():
         # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.
         warnings.filterwarnings("ignore", "Using an empty collection for 'allowed_methods'", FutureWarning)
@@ -45,7 +45,7 @@ def test_datarobots_client_retries_after_429_and_loses_nothing(slow: Server, ten
 
 
 def test_saps_client_raises_429_with_the_retry_delay(slow: Server, tenant: str) -> None:
-    """429 and what to do, which it does not repeat by itself."""
+    """This SDK does not retry, so the message must say how long to wait."""
     credentials = slow.client(tenant)
     config = AgentMemoryConfig(
         base_url=slow.url,

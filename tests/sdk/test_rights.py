@@ -52,10 +52,10 @@ def asked(http: Http) -> Iterator[tuple[str, str, dict[str, Any], Any, dict[str,
 
 
 @pytest.mark.parametrize("right", RIGHTS)
-def test_guarantee_8_each_right_opens_the_routes_that_the_table_says(
+def test_guarantee_8_each_right_allows_exactly_its_documented_routes(
     right: Right, small_server: Server, tenant: str
 ) -> None:
-    """403 where it says no, anything else where it says yes: ids name nothing here, so mostly 404."""
+    """A forbidden route is 403. The ids are made up, so an allowed route is usually 404."""
     nothing = make_id(0, 0, bytes(32), 0)
     refused, opened = [], []
     with holder(small_server, tenant, right) as http:
@@ -74,7 +74,7 @@ def test_guarantee_8_each_right_opens_the_routes_that_the_table_says(
 
 
 def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_server: Server, tenant: str) -> None:
-    """Through any face: lists, counts, ids and searches of one show nothing of the other; a program sees both."""
+    """No API shows a user the other's data, in lists, counts, reads or searches. A program sees both."""
     with (
         holder(small_server, tenant, "person", "ann") as ann,
         holder(small_server, tenant, "person", "bob") as bob,

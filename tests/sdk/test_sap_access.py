@@ -1,4 +1,4 @@
-"""Who may come in on the SAP face, and as whom: tokens, their ends, subscribers, and the mode that asks nobody."""
+"""Authentication on SAP's API: tokens and their expiry, subscribers, and the mode without authentication."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def _count_fetches(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return fetched
 
 
-def test_tokens_that_end_at_once_are_fetched_for_each_call(
+def test_short_lived_tokens_are_fetched_for_each_call(
     small_server: Server, tenant: str, sap_clients: Clients, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client works with tokens of one second, and one that has ended is refused with 401.
@@ -96,10 +96,10 @@ def test_tokens_that_end_at_once_are_fetched_for_each_call(
         until(lambda: http.get("/v1/memories").status_code == 401)
 
 
-def test_a_401_makes_the_sdk_fetch_a_new_token_and_repeat_once(
+def test_a_401_makes_the_sdk_fetch_a_new_token_and_retry_once(
     server: Server, tenant: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A client that was revoked and made anew under its id goes on with its new secret; the old token opens nothing."""
+    """A client that is revoked and recreated with the same id works with its new secret. Its old token is invalid."""
     fetched = _count_fetches(monkeypatch)
     name = f"{tenant}-client"
     old = server.client(tenant, "--id", name)
@@ -138,7 +138,7 @@ def test_a_401_makes_the_sdk_fetch_a_new_token_and_repeat_once(
     ],
 )
 def test_without_a_valid_token_every_answer_is_401_with_a_body(server: Server, header: Any) -> None:
-    """Missing, malformed and forged credentials of any scheme are 401 on both faces, never 500 and never empty."""
+    """Missing, malformed and forged credentials of any scheme are 401 on both APIs, never 500 and never empty."""
     headers = {} if header is None else {"Authorization": header}
     with Http(server.url, headers) as http:
         for method, path in (
@@ -155,7 +155,7 @@ def test_without_a_valid_token_every_answer_is_401_with_a_body(server: Server, h
 
 
 def test_oauth_and_api_tokens_work_on_both_apis(server: Server, tenant: str) -> None:
-    """One of /oauth/token and an API token; schemes are read in any case."""
+    """The scheme's name is case-insensitive."""
     oauth, api = token_of(server, server.client(tenant)), server.token(tenant)
     with Http(server.url, {}) as http:
         for scheme in ("Bearer", "bearer", "BEARER"):
@@ -211,7 +211,7 @@ def test_a_bad_token_request_is_refused_in_the_shape_of_oauth2(
 
 
 def test_a_bad_basic_header_is_invalid_client(server: Server) -> None:
-    """Nothing that stands in an Authorization header of a token request can break it."""
+    """No Authorization header causes a server error."""
     with Http(server.url, {"Content-Type": "application/x-www-form-urlencoded"}) as http:
         for header in ("Basic", "Basic !!!", "Basic /////w==", "Basic YQ==", "Bearer x", "Basic " + "QQ" * 5_000):
             answer = http.post("/oauth/token", b"grant_type=client_credentials", headers={"Authorization": header})

@@ -1,4 +1,4 @@
-"""SAP's client, method by method: what it sends is understood, and what it gets is what was written."""
+"""Every method of SAP's SDK works, and returns what was written."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_every_public_method_is_known_to_this_suite() -> None:
 
 @pytest.mark.parametrize("text", TEXTS)
 def test_a_memory_is_kept_verbatim_and_found_by_any_of_its_text(sap: AgentMemoryClient, text: str) -> None:
-    """Whatever stands in content, ids and metadata comes back, and each filter finds it as a literal."""
+    """Content, ids and metadata may have any characters, and each filter matches them literally."""
     agent, invoker, metadata = f"agent {text}", f"invoker {text}", {"key": text, text: 1}
     made = sap.add_memory(agent, invoker, f"before {text} after", metadata=metadata)
     sap.add_memory(agent, invoker, "something else", metadata={"key": "other"})
@@ -78,8 +78,8 @@ def test_a_memory_is_kept_verbatim_and_found_by_any_of_its_text(sap: AgentMemory
     assert sap.list_memories("agent", "invoker") == []
 
 
-def test_wildcards_and_case_mean_nothing_in_a_filter(sap: AgentMemoryClient) -> None:
-    """`contains` is a literal, case-sensitive substring: `%`, `_` and `*` match themselves only."""
+def test_filters_are_literal_and_case_sensitive(sap: AgentMemoryClient) -> None:
+    """In `contains`, the characters `%`, `_` and `*` match only themselves."""
     made = [sap.add_memory(*WHO, text) for text in ("100%", "1000", "a_b", "axb", "Dark", "dark")]
     for wanted, found in (("0%", [0]), ("a_b", [2]), ("%", [0]), ("_", [2]), ("*", []), ("Dark", [4]), ("ark", [4, 5])):
         listed = sap.list_memories(*WHO, filters=[FilterDefinition("content", wanted)])
@@ -121,8 +121,8 @@ def test_filters_of_scope_combine_with_and(sap: AgentMemoryClient) -> None:
     assert [m.content for m in sap.list_memories(filters=twice)] == ["ax"]
 
 
-def test_an_update_touches_what_it_names(sap: AgentMemoryClient) -> None:
-    """An omitted field stays, metadata is replaced whole, `{}` empties it; the time of update moves alone."""
+def test_an_update_changes_only_the_given_fields(sap: AgentMemoryClient) -> None:
+    """Metadata is replaced as a whole, and `{}` clears it. Of the timestamps, only that of the update changes."""
     made = sap.add_memory(*WHO, "first", metadata={"a": 1, "b": None})
     sap.update_memory(made.id, content="second")
     second = sap.get_memory(made.id)
@@ -138,8 +138,7 @@ def test_an_update_touches_what_it_names(sap: AgentMemoryClient) -> None:
     assert sap.list_memories(*WHO) == [third]
 
 
-def test_an_update_is_searched_anew_and_a_deletion_is_not_found(sap: AgentMemoryClient) -> None:
-    """Search follows content: what it was before an update or a deletion is gone at once."""
+def test_search_reflects_updates_and_deletions_immediately(sap: AgentMemoryClient) -> None:
     made = sap.add_memory(*WHO, "The user loves dark mode and dark themes")
     (hit,) = sap.search_memories(*WHO, "dark mode preference")
     assert (hit.id, hit.content, hit.metadata) == (made.id, made.content, {})
@@ -176,7 +175,7 @@ def test_a_search_keeps_to_its_scope_limit_and_threshold(sap: AgentMemoryClient)
 
 @pytest.mark.parametrize("identifier", IDS)
 def test_an_unknown_id_is_not_found_whatever_it_looks_like(sap: AgentMemoryClient, identifier: str) -> None:
-    """No form of id is a bad request, and there is no upsert: the SDK says NotFound for all five methods."""
+    """All five methods raise NotFound, even for a malformed id. An update does not upsert."""
     for call in (sap.get_memory, sap.delete_memory, sap.get_message, sap.delete_message):
         with pytest.raises(AgentMemoryNotFoundError):
             call(identifier)
@@ -186,7 +185,7 @@ def test_an_unknown_id_is_not_found_whatever_it_looks_like(sap: AgentMemoryClien
 
 
 def test_a_deleted_memory_is_gone_for_every_method(sap: AgentMemoryClient) -> None:
-    """After a deletion the id is like one that never was."""
+    """A deleted id behaves like an unknown id."""
     made = sap.add_memory(*WHO, "soon gone")
     sap.delete_memory(made.id)
     for call in (sap.get_memory, sap.delete_memory):
@@ -226,7 +225,7 @@ def test_a_count_comes_before_paging_and_is_a_number(sap: AgentMemoryClient, v1:
 
 @pytest.mark.parametrize("text", TEXTS)
 def test_a_message_is_kept_verbatim_and_found_by_any_of_its_text(sap: AgentMemoryClient, text: str) -> None:
-    """Whatever stands in a message and the ids around it comes back, and each filter finds it as a literal."""
+    """A message and its ids may have any characters, and each filter matches them literally."""
     agent, invoker, group = f"agent {text}", f"invoker {text}", f"group {text}"
     made = sap.add_message(agent, invoker, group, MessageRole.TOOL, f"before {text} after", metadata={"key": text})
     sap.add_message(agent, invoker, group, MessageRole.USER, "something else")
@@ -284,8 +283,8 @@ def test_a_message_cannot_be_changed(sap: AgentMemoryClient, v1: Http) -> None:
 # ---- the retention policy --------------------------------------------------------------------------------------------
 
 
-def test_the_retention_policy_is_changed_in_part(sap: AgentMemoryClient, v1: Http) -> None:
-    """A field that is not named stays; 0 is a value; null, which only raw clients send, switches off."""
+def test_a_policy_update_keeps_omitted_fields(sap: AgentMemoryClient, v1: Http) -> None:
+    """0 is a valid value. Null, which only raw clients send, disables retention."""
     first = sap.get_retention_config()
     assert isinstance(first.id, int)
     assert (first.message_days, first.memory_days, first.usage_log_days) == (None, None, None)

@@ -207,7 +207,7 @@ def test_data_models(client: AgentMemoryClient) -> None:
 def test_error_handling(
     client: AgentMemoryClient, monkeypatch: pytest.MonkeyPatch, server: Server, credentials: Credentials
 ) -> None:
-    """Each branch of the guide's error handling is taken by what it is for."""
+    """Each error reaches the `except` clause that the guide has for it."""
     with pytest.raises(AgentMemoryValidationError, match="Required field\\(s\\) must be non-empty: 'agent_id'"):
         client.add_memory(agent_id="", invoker_id="user-123", content="hello")
     with pytest.raises(AgentMemoryNotFoundError) as missing:

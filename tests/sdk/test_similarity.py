@@ -1,4 +1,4 @@
-"""What a search answers is the model's plain cosine, and nothing else."""
+"""A hit's similarity is the plain cosine of the model's vectors."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_known_pairs_have_their_known_similarity(
 
 
 def test_similarities_and_ranks_equal_those_of_brute_force(sap: AgentMemoryClient, exported_models: Path) -> None:
-    """The model's vectors, multiplied here, give the same; a cosine below 0 is answered as 0."""
+    """A negative cosine is reported as 0."""
     model = load(DEFAULT_MODEL, exported_models)
     texts = np.asarray(model.embed(TEXTS), dtype=np.float64)
     queries = np.asarray(model.embed(QUERIES), dtype=np.float64)
@@ -74,7 +74,7 @@ def test_similarities_and_ranks_equal_those_of_brute_force(sap: AgentMemoryClien
 
 
 def test_similarities_are_close_to_those_of_sentence_transformers(pytorch: None, sap: AgentMemoryClient) -> None:
-    """The model runs in integers, so they differ in the second digit."""
+    """Our model is quantized, so they differ in the second digit."""
     model = SentenceTransformerEmbedder(DEFAULT_MODEL)._model
     texts, queries = (model.encode(list(part), normalize_embeddings=True) for part in (TEXTS, QUERIES))
     for text in TEXTS:

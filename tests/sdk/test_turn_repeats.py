@@ -1,4 +1,4 @@
-"""A repeated turn carries its own answer, and a later request can regenerate an answer."""
+"""A retried turn returns its own answer, and a later request can regenerate an answer."""
 
 import asyncio
 import pickle
@@ -46,7 +46,7 @@ def test_a_retried_turn_has_its_own_answer_though_turns_overlap(talk):
     assert list_contents(talk.begin_turn("Italy?")) == ["France?", "Paris.", "Spain?", "Madrid.", "Italy?"]
 
 
-def test_the_call_of_a_tool_is_not_yet_the_answer(talk):
+def test_a_tool_call_is_not_the_answer(talk):
     talk.begin_turn("Rain?", idempotency_key="1").finish({"role": "assistant", "tool_calls": [{"id": "c"}]})
     again = talk.begin_turn("Rain?", idempotency_key="1")
     assert again.answer is None
@@ -125,7 +125,7 @@ def test_a_first_request_also_yields_to_a_regeneration_between_its_check_and_its
         assert list_texts(talk) == ["Tea?", "Black."]
 
 
-def test_an_answer_is_replaced_by_its_own_id_also_in_a_repeat(server, tenant, talk):
+def test_an_answer_is_replaced_by_its_own_id_even_in_a_retry(server, tenant, talk):
     old = talk.begin_turn("Tea?").finish("Green.")
     token = server.operate("tokens", "create", "--tenant", tenant)["token"]
     with Http(server.url, {**bearer(token), "Idempotency-Key": "1"}) as http:
@@ -135,7 +135,7 @@ def test_an_answer_is_replaced_by_its_own_id_also_in_a_repeat(server, tenant, ta
     assert list_texts(talk) == ["Tea?", "Black."]
 
 
-def test_a_repeat_whose_answer_is_gone_is_refused_before_a_model_is_asked(talk):
+def test_a_retry_whose_answer_is_gone_is_rejected_before_the_model_call(talk):
     talk.begin_turn("Tea?", idempotency_key="1")
     turn = talk.begin_turn("Tea?", idempotency_key="1")
     talk.delete_message(turn.finish("Green.").id)
@@ -148,7 +148,7 @@ def test_a_repeat_whose_answer_is_gone_is_refused_before_a_model_is_asked(talk):
     assert list_texts(talk) == ["Tea?", "Blend 3."]
 
 
-def test_a_repeat_completes_a_regeneration_that_was_cut_off(monkeypatch):
+def test_a_retry_completes_an_interrupted_regeneration(monkeypatch):
     async def fail(*_):
         raise ServiceError(Reason.INVALID, "cut off")
 

@@ -1,4 +1,4 @@
-"""A worker process ends when it must, with a code that says how, whatever becomes of what it hosts."""
+"""A worker process exits with the right code, whether its services stop, fail or hang."""
 
 from __future__ import annotations
 
@@ -56,61 +56,61 @@ host("test", [globals()[name]() for name in sys.argv[2:]], Path(sys.argv[1]), ex
 """
 
 
-def started(folder: Path, *hosted: str) -> subprocess.Popen[str]:
-    """Start a process that hosts these."""
-    command = [sys.executable, "-c", HOSTED, str(folder), *hosted]
+def start_host(folder: Path, *services: str) -> subprocess.Popen[str]:
+    """Start a process that hosts the services with these class names."""
+    command = [sys.executable, "-c", HOSTED, str(folder), *services]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-def begun(process: subprocess.Popen[str]) -> None:
-    """Wait until what it hosts works."""
+def wait_until_working(process: subprocess.Popen[str]) -> None:
+    """Wait until a service has started."""
     assert process.stdout is not None
     assert process.stdout.readline() == "working\n"
 
 
-def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
-    """Wait for its end; return its code, what it printed and what it logged."""
-    said, logged = process.communicate(timeout=_TIMEOUT)
-    return process.returncode, said, logged
+def wait_for_exit(process: subprocess.Popen[str]) -> tuple[int, str, str]:
+    """Return the exit code, the standard output and the log."""
+    printed, logged = process.communicate(timeout=_TIMEOUT)
+    return process.returncode, printed, logged
 
 
 def test_a_failed_service_ends_the_process_and_the_others_hand_over(tmp_path: Path) -> None:
-    """A supervisor sees the code; what another works on goes to others in good order."""
-    code, said, logged = ended(started(tmp_path, "Working", "Failing"))
+    """The supervisor sees exit code 1, and the cause is logged once, at the end."""
+    code, printed, logged = wait_for_exit(start_host(tmp_path, "Working", "Failing"))
     assert code == 1
-    assert "handed over" in said
+    assert "handed over" in printed
     assert "Failing failed, so the process exits" in logged
     assert logged.count("a disk has died") == 1
     assert "a disk has died" in "".join(logged.splitlines()[-3:])
 
 
 def test_a_failure_that_may_quote_a_caller_is_logged_without_its_message(tmp_path: Path) -> None:
-    code, _, logged = ended(started(tmp_path, "Quoting"))
+    code, _, logged = wait_for_exit(start_host(tmp_path, "Quoting"))
     assert code == 1
     assert "KeyError" in logged
     assert "asthma" not in logged
 
 
-@pytest.mark.parametrize("asked", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_the_process_cleanly_after_the_handover(tmp_path: Path, asked: signal.Signals) -> None:
-    """Who stops a worker on purpose sees 0, after everything is handed over."""
-    process = started(tmp_path, "Working")
-    begun(process)
-    process.send_signal(asked)
-    code, said, logged = ended(process)
+@pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_ends_the_process_cleanly_after_the_handover(tmp_path: Path, stop_signal: signal.Signals) -> None:
+    """A deliberate stop exits with code 0."""
+    process = start_host(tmp_path, "Working")
+    wait_until_working(process)
+    process.send_signal(stop_signal)
+    code, printed, logged = wait_for_exit(process)
     assert code == 0
     assert [line.rpartition(": ")[2] for line in logged.splitlines()] == ["the worker test starts", "the worker stops"]
-    assert "handed over" in said
+    assert "handed over" in printed
 
 
 @pytest.mark.parametrize("other", ["Failing", ""])
 def test_a_service_that_ignores_the_stop_is_abandoned_after_the_timeout(tmp_path: Path, other: str) -> None:
-    """Whether another has failed or a signal has come: the process ends with 1, and says what it has left behind."""
-    process = started(tmp_path, "Deaf", *filter(None, [other]))
+    """After a signal or another service's failure, the process logs the hanging task and exits with code 1."""
+    process = start_host(tmp_path, "Deaf", *filter(None, [other]))
     if not other:
-        begun(process)
+        wait_until_working(process)
         process.send_signal(signal.SIGTERM)
-    code, _, logged = ended(process)
+    code, _, logged = wait_for_exit(process)
     assert code == 1
     assert "this task did not stop" in logged
     assert "did not stop within 2 s, and is being killed" in logged

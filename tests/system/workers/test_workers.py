@@ -1,4 +1,4 @@
-"""A worker process that cannot work says so; what becomes of one that is killed, `test_killing` shows."""
+"""A worker that cannot start exits with an error. For workers that are killed, see `test_killing`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.redis_servers import RedisServer
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 WORKER = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all"]
 TIMEOUT = 150.0
-"""Seconds: the client alone asks 40 for a topic that is not there."""
+"""In seconds. Kafka's client alone waits 40 for a missing topic."""
 
 
 def test_a_worker_without_its_topics_ends_with_an_error(redis: RedisServer, kafka: Kafka, tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.unit
 
 
 @story
-async def test_routers_that_start_together_share_a_read_and_a_later_one_reads_anew():
+async def test_routers_that_start_together_share_one_read():
+    """64 routers read each of 8 partitions once. A later router gets fresh positions."""
     log = MemoryLog(lambda: 0, partitions=8)
     arrivals, opened_at = Arrivals(log, 8), time.monotonic()
     with patch.object(log, "end", wraps=log.end) as end:

@@ -1,4 +1,4 @@
-"""No client of Kafka costs its caller a cancellation: a worker that is told to end, ends."""
+"""Kafka's clients never swallow a cancellation, so a worker always stops when it is asked to."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from mnemolog.workers.log.kafka_transaction import Writer
 from tests.support.waiting import is_empty, until_async
 
 
-def test_a_cancellation_that_comes_as_the_closing_ends_reaches_the_caller() -> None:
-    """The two fall together when one role of a worker fails and another, failing too, waits to try again."""
+def test_a_cancellation_at_the_end_of_a_close_reaches_the_caller() -> None:
+    """This happens when one role of a worker fails while another is closing its client for a retry."""
 
     async def story() -> None:
         async def close() -> None:
@@ -30,7 +30,7 @@ def test_a_cancellation_that_comes_as_the_closing_ends_reaches_the_caller() -> N
 
 
 def test_a_cancellation_that_the_client_swallows_reaches_the_caller() -> None:
-    """The clients of aiokafka suppress what comes while they wait for their own tasks to end."""
+    """The client suppresses CancelledError while it waits for its own tasks to end."""
 
     async def story() -> None:
         closing = asyncio.Event()
@@ -59,15 +59,15 @@ def test_an_error_while_closing_is_ignored() -> None:
 
 
 def test_a_close_that_hangs_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With its broker away, a client would wait for it."""
+    """Otherwise a client would wait for a broker that is down."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.01)
     asyncio.run(close_quietly(asyncio.Event().wait))
 
 
-def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection(
+def test_closing_a_stuck_producer_leaks_no_task_or_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its broker hangs: it would deliver later what its caller has given up, from one more task each time."""
+    """Otherwise it could later deliver records that its caller has given up on."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.05)
 
     async def story() -> None:
@@ -90,8 +90,8 @@ def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection
     asyncio.run(story())
 
 
-def test_a_transaction_that_is_cancelled_as_its_producer_is_fenced_ends_cancelled() -> None:
-    """Both come with a rebalance, which waits for the work on what has gone: taken for fenced, that would go on."""
+def test_a_cancellation_wins_over_fencing() -> None:
+    """A rebalance causes both, and waits for the task. A task that saw only the fencing would keep running."""
 
     async def story() -> None:
         producer = Cluster("nowhere:1").producer(transactional_id="mine")

@@ -1,4 +1,4 @@
-"""Shares of a process: one that comes while it ends is not begun."""
+"""How a worker starts and stops its partitions, and when a lost store causes a rebalance."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def assign(assignment, partitions):
     assignment.take_over(Share(owned=frozenset(partitions)), Member())
 
 
-def test_a_share_that_comes_while_handing_over_is_not_taken() -> None:
-    """A rebalance that ends in the middle of the end starts no task, and leaves none running."""
+def test_a_stopping_worker_ignores_a_new_assignment() -> None:
+    """A rebalance during shutdown starts no task, and leaves none running."""
     running = set[int]()
 
     async def work(partition: int) -> None:
@@ -52,8 +52,8 @@ def test_a_share_that_comes_while_handing_over_is_not_taken() -> None:
     asyncio.run(story())
 
 
-def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_has_ended() -> None:
-    """Its last act is to save the state: later, that would be over what the new work has saved."""
+def test_guarantee_1_a_reassigned_partition_waits_for_its_old_task() -> None:
+    """The old task saves its state as it ends, which must not overwrite the new task's state."""
     saved: list[str] = []
 
     async def work(_: int) -> None:
@@ -61,7 +61,7 @@ def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_h
         try:
             await asyncio.Event().wait()
         finally:
-            for _ in range(9):  # others may run before it comes to that
+            for _ in range(9):  # Any few turns of the loop, in which the new task could start too early.
                 await asyncio.sleep(0)
             saved.append("saved")
 
@@ -80,13 +80,13 @@ def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_h
     asyncio.run(story())
 
 
-def test_a_lost_store_is_reported_at_once_but_starts_a_rebalance_only_if_it_lasts(monkeypatch):
-    """So the peers of the first to ask report the same outage, and its end."""
+def test_only_a_lasting_outage_starts_a_rebalance(monkeypatch):
+    """Every outage is reported at once, so that peers with the same outage agree in any rebalance."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
     assignment = Assignment(Cluster("nowhere:1", 1), "memory.facts", "projector", None)
-    outages = [*range(2, 7), *range(30, 100)]
+    outages = [*range(2, 7), *range(30, 100)]  # in seconds: a short outage, and a long one
     rebalances, reported_at = [], []
 
     async def probe():
@@ -106,12 +106,13 @@ def test_a_lost_store_is_reported_at_once_but_starts_a_rebalance_only_if_it_last
     asyncio.run(assignment._watch_store(nullcontext(probe)))
 
     assert reported_at == outages
+    # Only the long outage counts. Its start and its end each cause a rebalance, once they have lasted for 13 s.
     assert rebalances == [(43, False, True), (113, True, False)]
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_store_that_fails_probes_by_chance_counts_as_lost_until_it_is_steady(monkeypatch, seed):
-    """So all workers of an overloaded server report the same, whenever they are asked, and nothing moves."""
+def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
+    """All workers of an overloaded server then report the same, so no partition moves."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
@@ -135,5 +136,6 @@ def test_a_store_that_fails_probes_by_chance_counts_as_lost_until_it_is_steady(m
     assign(assignment, [])
     asyncio.run(assignment._watch_store(nullcontext(probe)))
 
+    # The store flaps until 900 s. The first 100 s allow for probes that succeed by chance.
     assert reported_at >= set(range(100, 900, 5))
     assert rebalances == [False, True]

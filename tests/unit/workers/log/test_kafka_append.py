@@ -1,4 +1,4 @@
-"""A command that Kafka says it has, without saying where, is not taken for placed."""
+"""An append to Kafka succeeds only if the broker returns an offset."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_an_append_acknowledged_without_an_offset_raises_unavailable() -> None:
-    """The client reports success at offset -1: whoever waited for an outcome there would wait for ever."""
+    """The client may report success at offset -1. A caller would wait forever for an outcome at that offset."""
 
     async def story() -> None:
         log = KafkaLog(Cluster("nowhere:1"))

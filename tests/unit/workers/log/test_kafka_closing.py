@@ -1,4 +1,4 @@
-"""Closing the log on Kafka while the tasks of its partitions end, too."""
+"""The log on Kafka can be closed while its partitions are being released."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ class Client:
         self.closed += 1
 
 
-def test_partitions_may_be_released_while_all_is_closed() -> None:
-    """Each client is closed once, and nobody fails: a worker that was asked to end would end with an error."""
+def test_a_concurrent_close_and_release_close_each_client_once() -> None:
+    """Otherwise a worker's clean shutdown would end with an error."""
     log: Any = KafkaLog(Cluster("nowhere:1"))
     writers, readers = [Client() for _ in range(4)], [Client() for _ in range(4)]
     log._writers.update(enumerate(writers))

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 @pytest.mark.parametrize("size", [50_000, 20_000_000], ids=["in the kernel", "also in the process"])
-def test_records_that_a_broker_has_not_taken_are_discarded_at_the_close(monkeypatch, run, size):
+def test_closing_a_connection_discards_unsent_records(monkeypatch, run, size):
     async def assume_versions(connection):
         connection._versions = {0: (3, 3)}
 

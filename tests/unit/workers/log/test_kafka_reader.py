@@ -1,4 +1,4 @@
-"""Reading a topic of Kafka that has lost what was to be read, while its broker is in trouble."""
+"""Reading an offset that Kafka has already deleted."""
 
 from __future__ import annotations
 
@@ -18,51 +18,51 @@ pytestmark = pytest.mark.unit
 
 
 class Consumer:
-    """Stands for a client whose every read is out of range, and that may not be told where the topic begins."""
+    """A consumer of a topic that begins at offset 99. Every fetch is out of range."""
 
-    def __init__(self, trouble: KafkaError | None) -> None:
-        """Take what is answered when it asks."""
-        self._trouble = trouble
+    def __init__(self, error: KafkaError | None) -> None:
+        """`error` is raised by the lookup of the first offset."""
+        self._error = error
         self._fetcher = SimpleNamespace()
 
     def seek(self, *_: object) -> None:
-        """Go anywhere."""
+        """Do nothing."""
 
     def resume(self, *_: object) -> None:
-        """Go on."""
+        """Do nothing."""
 
     def pause(self, *_: object) -> None:
-        """Hold on."""
+        """Do nothing."""
 
     def last_poll_timestamp(self, _: object) -> int:
-        """Return no time in particular."""
+        """Return a constant."""
         return 1
 
     async def getmany(self, *_: object, **__: object) -> Any:
-        """Tell that what was asked for is not there."""
+        """Fail as for a deleted offset."""
         raise OffsetOutOfRangeError({})
 
-    async def beginning_offsets(self, asked: list[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return an offset behind any that was asked for, or the trouble."""
-        if self._trouble is not None:
-            raise self._trouble
-        return dict.fromkeys(asked, 99)
+    async def beginning_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the first offset, or raise the error."""
+        if self._error is not None:
+            raise self._error
+        return dict.fromkeys(partitions, 99)
 
 
-@pytest.mark.parametrize("trouble", [KafkaTimeoutError("its leader is moving"), None])
-def test_a_failure_after_an_out_of_range_read_raises_unavailable(trouble: KafkaError | None) -> None:
-    """The broker does not say where the topic begins, or has passed that too by then: neither ends a worker."""
+@pytest.mark.parametrize("error", [KafkaTimeoutError("its leader is moving"), None])
+def test_a_failure_after_an_out_of_range_read_raises_unavailable(error: KafkaError | None) -> None:
+    """The lookup of the first offset may fail, or that offset may be deleted too. Both errors can be retried."""
 
     async def story() -> None:
         reader = PartitionReader(Cluster("nowhere:1"), "memory.commands", 0)
-        reader._consumer = Consumer(trouble)
+        reader._consumer = Consumer(error)
         with pytest.raises(Unavailable, match="partition 0 cannot be read"):
             await reader.read(5, 10)
 
     asyncio.run(story())
 
 
-def test_deleted_facts_are_not_passed_over() -> None:
+def test_deleted_facts_are_never_skipped_silently() -> None:
     """The error names the setting that accepts exactly this loss."""
     reader = PartitionReader(Cluster("nowhere:1", skipped=frozenset({(0, 50)})), "memory.facts", 0)
     reader._consumer = Consumer(None)

@@ -1,4 +1,4 @@
-"""Clients of Kafka do not wait long for a broker that hangs, and know more brokers than were named."""
+"""Kafka's clients time out on a hanging broker, and can bootstrap from any broker seen before."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.mark.parametrize("kind", ["consumer", "producer", "admin"])
 def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client's own limit is 40 s, for each client that meets such a broker."""
+    """The client's default timeout is 40 s, so the test's limit of 20 s shows that ours applies."""
     monkeypatch.setattr(kafka_cluster, "_REQUEST_TIMEOUT_MS", 100)
 
     async def story(port: int) -> None:
@@ -32,8 +32,8 @@ def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: 
         asyncio.run(story(listening.getsockname()[1]))
 
 
-def test_later_clients_know_all_brokers_of_a_cluster_of_which_one_was_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The one that was named may be down when the next client is opened."""
+def test_new_clients_bootstrap_from_all_discovered_brokers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The configured broker may be down when the next client starts."""
     monkeypatch.setattr(kafka_cluster, "_found", {})
     brokers = [SimpleNamespace(host=host, port=9092) for host in ("a.example", "b.example", "::1")]
 

@@ -1,4 +1,4 @@
-"""The write-ahead log is folded in beside the commits: what they have written comes into the file by itself."""
+"""A background thread checkpoints SQLite's write-ahead log into the database file."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread, can_checkpoint_concurrently, open_on
 from tests.support.waiting import until
 
-ENOUGH = sqlite_checkpoint._EVERY
+THRESHOLD = sqlite_checkpoint._EVERY
 WRITES = 400
 
 
@@ -30,13 +30,13 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def database(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open it, with a table."""
+    """Open the database, with a table."""
     with closing(connect(path, durable=True)) as opened:
         opened.execute("CREATE TABLE said (text TEXT)")
         yield opened
 
 
-def holds(path: Path, text: str) -> bool:
+def is_checkpointed(path: Path, text: str) -> bool:
     """Tell whether the file itself, without its write-ahead log, holds a text.
 
     Another process reads it: to open and close it in this one would drop the locks that SQLite has on it.
@@ -48,18 +48,18 @@ def holds(path: Path, text: str) -> bool:
 def test_the_thread_checkpoints_once_enough_was_committed(
     path: Path, database: sqlite3.Connection, *, beside: bool
 ) -> None:
-    """Each time that enough has been committed; never before."""
-    folding = CheckpointThread(lambda: connect(path, durable=False), path, beside=beside)
-    folding.start()
+    """A checkpoint runs each time that the threshold is reached, and never earlier."""
+    checkpointer = CheckpointThread(lambda: connect(path, durable=False), path, beside=beside)
+    checkpointer.start()
     try:
         for text in ("first", "second"):
             database.execute("INSERT INTO said VALUES (?)", (text,))
-            folding.record_commit(ENOUGH - 1)
-            assert not holds(path, text)
-            folding.record_commit(1)
-            until(lambda text=text: holds(path, text))  # type: ignore[misc]
+            checkpointer.record_commit(THRESHOLD - 1)
+            assert not is_checkpointed(path, text)
+            checkpointer.record_commit(1)
+            until(lambda text=text: is_checkpointed(path, text))  # type: ignore[misc]
     finally:
-        folding.stop()
+        checkpointer.stop()
 
 
 @pytest.mark.parametrize(
@@ -70,12 +70,12 @@ def test_the_thread_checkpoints_once_enough_was_committed(
     ],
 )
 def test_only_sqlite_versions_without_the_wal_reset_bug_checkpoint_concurrently(version: str, *, safe: bool) -> None:
-    """As https://sqlite.org/wal.html#walresetbug names them."""
+    """The versions are from https://sqlite.org/wal.html#walresetbug."""
     assert can_checkpoint_concurrently(tuple(map(int, version.split(".")))) is safe
 
 
 def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, database: sqlite3.Connection) -> None:
-    """The log must not begin anew while a checkpoint begins: checkpoint and writer wait for each other."""
+    """The bug needs a commit that resets the log as a checkpoint starts, so the checkpoint waits for the writer."""
     asked = threading.Event()
 
     class Asking(sqlite3.Connection):
@@ -86,34 +86,34 @@ def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, databas
     def opened() -> sqlite3.Connection:
         return sqlite3.connect(path, factory=Asking, check_same_thread=False, isolation_level=None, timeout=60)
 
-    folding = CheckpointThread(opened, path, beside=False)
-    folding.start()
+    checkpointer = CheckpointThread(opened, path, beside=False)
+    checkpointer.start()
     try:
         database.execute("INSERT INTO said VALUES ('first')")
         with closing(connect(path, durable=False)) as writer:
             writer.execute("BEGIN IMMEDIATE")
-            folding.record_commit(ENOUGH)
+            checkpointer.record_commit(THRESHOLD)
             assert asked.wait(60)
-            assert not holds(path, "first")
+            assert not is_checkpointed(path, "first")
             writer.execute("COMMIT")
-        until(lambda: holds(path, "first"))
+        until(lambda: is_checkpointed(path, "first"))
     finally:
-        folding.stop()
+        checkpointer.stop()
 
 
 def test_a_file_stays_intact_with_two_writers_and_a_checkpoint_thread(
     path: Path, database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As often as it can, in the way that this SQLite allows: after each checkpoint, a commit may restart the log."""
+    """A checkpoint after every commit gives the WAL-reset bug the most chances."""
     monkeypatch.setattr(sqlite_checkpoint, "_EVERY", 1)
-    folding = CheckpointThread(lambda: connect(path, durable=False), path)
+    checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
 
     def write(writer: sqlite3.Connection) -> None:
         for number in range(WRITES):
             writer.execute("INSERT INTO said VALUES (?)", (f"{number} " * 1_000,))
-            folding.record_commit(1)
+            checkpointer.record_commit(1)
 
-    folding.start()
+    checkpointer.start()
     try:
         with closing(connect(path, durable=False)) as other:
             beside = threading.Thread(target=write, args=[other])
@@ -121,22 +121,22 @@ def test_a_file_stays_intact_with_two_writers_and_a_checkpoint_thread(
             write(database)
             beside.join()
     finally:
-        folding.stop()
-    assert folding.damage is None
+        checkpointer.stop()
+    assert checkpointer.damage is None
     assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
     assert database.execute("SELECT count(*) FROM said").fetchone() == (2 * WRITES,)
 
 
 def test_commits_checkpoint_automatically_only_where_that_is_safe(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A checkpoint of a commit has let go of the writer's lock; a connection that is alone on its file needs none."""
-    for safe, alone, folds in ((True, False, True), (False, False, False), (False, True, True)):
+    """An automatic checkpoint runs without the write lock, so it needs a fixed SQLite or a single connection."""
+    for safe, alone, is_automatic in ((True, False, True), (False, False, False), (False, True, True)):
         monkeypatch.setattr(sqlite, "can_checkpoint_concurrently", lambda safe=safe: safe)
         with closing(connect(path, durable=False, alone=alone)) as opened:
-            assert (opened.execute("PRAGMA wal_autocheckpoint").fetchone()[0] > 0) is folds
+            assert (opened.execute("PRAGMA wal_autocheckpoint").fetchone()[0] > 0) is is_automatic
 
 
 def test_corruption_ends_the_checkpoint_thread_with_its_error(path: Path, database: sqlite3.Connection) -> None:
-    """The thread ends with what SQLite said, for its process to end with."""
+    """The thread keeps SQLite's error, so that the process can exit with it."""
     database.execute("INSERT INTO said VALUES ('late')")
     damage = sqlite3.DatabaseError("database disk image is malformed")
 
@@ -146,35 +146,35 @@ def test_corruption_ends_the_checkpoint_thread_with_its_error(path: Path, databa
                 raise damage
             return super().execute(sql)
 
-    folding = CheckpointThread(lambda: sqlite3.connect(path, factory=Damaged, check_same_thread=False), path)
-    folding.start()
-    folding.record_commit(ENOUGH)
-    until(lambda: folding.damage is damage)
-    folding.stop()
+    checkpointer = CheckpointThread(lambda: sqlite3.connect(path, factory=Damaged, check_same_thread=False), path)
+    checkpointer.start()
+    checkpointer.record_commit(THRESHOLD)
+    until(lambda: checkpointer.damage is damage)
+    checkpointer.stop()
 
 
 def test_stopping_the_thread_does_not_checkpoint(path: Path, database: sqlite3.Connection) -> None:
-    """One that is stopped has nothing more to do, and one that was never started can be stopped."""
-    folding = CheckpointThread(lambda: connect(path, durable=False), path)
-    folding.stop()
-    folding = CheckpointThread(lambda: connect(path, durable=False), path)
-    folding.start()
+    """Stopping a thread that was never started is harmless, too."""
+    checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
+    checkpointer.stop()
+    checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
+    checkpointer.start()
     database.execute("INSERT INTO said VALUES ('few')")
-    folding.record_commit(1)
-    folding.stop()
-    assert not holds(path, "few")
+    checkpointer.record_commit(1)
+    checkpointer.stop()
+    assert not is_checkpointed(path, "few")
 
 
 def test_a_checkpoint_keeps_the_locks_of_this_process(path: Path, database: sqlite3.Connection) -> None:
-    """Another process that closes the database must not take itself for the last one, and remove the log."""
-    folding = CheckpointThread(lambda: connect(path, durable=False), path)
-    folding.start()
+    """Otherwise another process would think that it closes the last connection, and delete the write-ahead log."""
+    checkpointer = CheckpointThread(lambda: connect(path, durable=False), path)
+    checkpointer.start()
     try:
         database.execute("INSERT INTO said VALUES ('kept')")
-        folding.record_commit(ENOUGH)
-        until(lambda: holds(path, "kept"))
+        checkpointer.record_commit(THRESHOLD)
+        until(lambda: is_checkpointed(path, "kept"))
     finally:
-        folding.stop()
+        checkpointer.stop()
     visit = (
         "import sqlite3, sys; d = sqlite3.connect(sys.argv[1]); d.execute('PRAGMA user_version').fetchone(); d.close()"
     )
@@ -183,7 +183,7 @@ def test_a_checkpoint_keeps_the_locks_of_this_process(path: Path, database: sqli
 
 
 def test_the_sync_uses_sqlites_own_file_descriptor(path: Path, database: sqlite3.Connection) -> None:
-    """None is opened for it."""
+    """Closing a second descriptor of the file would release this process's POSIX locks."""
     assert list(open_on(path))
     other = path.with_name("other")
     other.touch()
@@ -202,15 +202,15 @@ def test_a_failed_checkpoint_is_logged_and_the_thread_continues(
         return opened
 
     caplog.set_level(logging.WARNING)
-    folding = CheckpointThread(interrupted, path)
-    folding.start()
+    checkpointer = CheckpointThread(interrupted, path)
+    checkpointer.start()
     try:
         database.execute("INSERT INTO said VALUES ('late')")
-        folding.record_commit(ENOUGH)
+        checkpointer.record_commit(THRESHOLD)
         until(lambda: "cannot be checkpointed" in caplog.text)
-        assert not holds(path, "late")
+        assert not is_checkpointed(path, "late")
         failing[0] = False
-        folding.record_commit(ENOUGH)
-        until(lambda: holds(path, "late"))
+        checkpointer.record_commit(THRESHOLD)
+        until(lambda: is_checkpointed(path, "late"))
     finally:
-        folding.stop()
+        checkpointer.stop()

@@ -1,4 +1,4 @@
-"""The eraser: it goes on with what was hidden, one range a stream and round, until nothing waits."""
+"""The eraser removes the facts of hidden streams, one range per stream and round."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture(autouse=True)
 def small_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let one command take two facts at the most, so that three are too many."""
+    """Limit a command to two facts, so that a longer stream needs the eraser."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
 
 
-class Asked(TypedDict, total=False):
-    """How much all ranges together may take, if a test says it."""
+class Budget(TypedDict, total=False):
+    """The optional limit on the facts that one round erases."""
 
     facts: int
 
@@ -45,14 +45,14 @@ def hide(story: Story, changes: int = 2) -> str:
 
 
 def test_nothing_is_proposed_when_nothing_waits() -> None:
-    """Neither a living memory nor one that was erased at once is the eraser's affair."""
+    """The eraser ignores a live memory, and a memory that was small enough to be erased at once."""
     story = given(add_memory(), add_memory("another"))
     story.when(delete_memory(story.id("memory")))
     assert not proposals(story.state, zeros)
 
 
 def test_one_range_is_proposed_for_each_waiting_stream() -> None:
-    """Each proposal is a readable command of the eraser's, routed by the memory's own id, in the memory's tenant."""
+    """Each proposal has the eraser as its actor, and the memory's tenant and slot."""
     story = given(tenant="acme/labs")
     waiting = {hide(story) for _ in range(3)}
     proposed = [decode_command(record) for record in proposals(story.state, zeros)]
@@ -65,20 +65,20 @@ def test_one_range_is_proposed_for_each_waiting_stream() -> None:
 
 
 def test_the_fact_budget_is_shared_among_the_waiting_streams() -> None:
-    """Shared among the streams that wait, at least one fact each: users' writes come in between."""
+    """Three streams each get a third of the budget, which is 100 by default, but at least one fact."""
     story = given()
     for _ in range(3):
         hide(story)
 
-    def limits(**asked: Unpack[Asked]) -> list[int | None]:
-        proposed = [decode_command(record).command for record in proposals(story.state, zeros, **asked)]
+    def limits(**budget: Unpack[Budget]) -> list[int | None]:
+        proposed = [decode_command(record).command for record in proposals(story.state, zeros, **budget)]
         return [command.target.limit for command in proposed if isinstance(command, EraseRange)]
 
     assert (limits(), limits(facts=15), limits(facts=1)) == ([33] * 3, [5] * 3, [1] * 3)
 
 
 def test_a_range_proposed_twice_has_the_same_command_id() -> None:
-    """Ids hang on the stream and its lowest fact alone: proposed twice, it is one command; the next range is new."""
+    """The id depends only on the stream and its lowest remaining fact, so the next range has another id."""
     story = given()
     hide(story)
     (first,) = proposals(story.state, zeros)
@@ -99,8 +99,8 @@ def test_each_proposal_has_a_secret_of_its_own() -> None:
     assert secrets == [b"\1" * 32, b"\2" * 32]
 
 
-def test_at_most_twenty_are_proposed_a_round() -> None:
-    """Users' commands come in between; what waits longer has its turn when others are done, so all end."""
+def test_at_most_twenty_ranges_are_proposed_per_round() -> None:
+    """The limit leaves room for users' commands. The other streams follow in later rounds."""
     story = given()
     for _ in range(25):
         hide(story)
@@ -111,12 +111,12 @@ def test_at_most_twenty_are_proposed_a_round() -> None:
         for record in proposed:
             story.when(decode_command(record).command, by=ACTOR)
             story.only(MemoryErased)
-    assert rounds == 4
+    assert rounds == 4  # Each stream has two ranges: two rounds for the first 20 streams, and two for the other 5.
     assert {type(story.body(story.stream("memory", n))) for n in range(25)} == {Ended}
 
 
-def test_ranges_follow_until_the_closing_one() -> None:
-    """A stream waits until its closing fact; each range takes the lowest versions that are left, each of them once."""
+def test_a_stream_is_erased_in_ranges_from_its_oldest_fact() -> None:
+    """Each version is erased once, and only the last range ends the stream."""
     story = given()
     hide(story, changes=4)
     taken: list[list[int]] = []

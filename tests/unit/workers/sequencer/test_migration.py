@@ -58,9 +58,9 @@ def partition():
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_each_withdrawn_message_gets_its_last_undo_and_only_newer_facts_are_replayed(
-    partition, monkeypatch, is_interrupted
-):
+def test_a_migration_adds_the_last_undo_of_each_withdrawn_message(partition, monkeypatch, is_interrupted):
+    """It replays only the facts after the snapshot, and survives an interruption."""
+
     async def story():
         await partition.loop.start()
         ids = [await partition.decide(add_message()) for _ in range(5)]

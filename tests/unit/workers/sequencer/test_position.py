@@ -1,4 +1,4 @@
-"""Intake of commands: each is taken once, in order, whatever the log delivers."""
+"""Each command is admitted once and in order, even if the log repeats or skips records."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def offsets(taken: Iterable[CommandRecord] | None) -> list[int] | None:
 
 
 def test_new_records_are_admitted_and_duplicates_are_dropped() -> None:
-    """A record below the position has been decided: it is neither taken again nor sought."""
+    """A record below the position is already decided."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1))) == [0, 1]
     assert offsets(intake.admit(2, 0, records(0, 1, 2, 3))) == [2, 3]
@@ -37,7 +37,7 @@ def test_new_records_are_admitted_and_duplicates_are_dropped() -> None:
 
 
 def test_a_gap_before_a_record_causes_one_reread() -> None:
-    """The log is read again from the position; what it missed the first time is taken then, and no hole is counted."""
+    """If the second read fills the gap, no hole is counted."""
     intake = CommandIntake()
     assert intake.admit(3, 0, records(5)) is None
     assert offsets(intake.admit(3, 0, records(3, 4, 5))) == [3, 4, 5]
@@ -45,7 +45,7 @@ def test_a_gap_before_a_record_causes_one_reread() -> None:
 
 
 def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
-    """Another record than the one sought for is sought for itself; the same one proves that nothing lies between."""
+    """Only two reads that begin with the same record prove that offsets 3 and 4 are empty."""
     intake = CommandIntake()
     assert intake.admit(3, 0, records(9)) is None
     assert intake.admit(3, 0, records(5, 6)) is None
@@ -55,7 +55,7 @@ def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
 
 
 def test_each_hole_is_reread_separately_and_counted() -> None:
-    """What comes before a hole is taken at once, also when that hole was found before, and the holes add up."""
+    """The records before a hole are admitted at once. The holes are at offsets 2, 3 and 6."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1, 4, 5, 7))) == [0, 1]
     assert intake.admit(2, 0, records(4, 5, 7)) is None
@@ -66,7 +66,7 @@ def test_each_hole_is_reread_separately_and_counted() -> None:
 
 
 def test_deleted_unread_commands_stop_the_partition() -> None:
-    """A log that starts beyond the position has lost commands: that is said with both offsets, time and again."""
+    """Every attempt raises an error that names the start of the log and the position."""
     intake = CommandIntake()
     for _ in range(2):
         with pytest.raises(
@@ -77,13 +77,13 @@ def test_deleted_unread_commands_stop_the_partition() -> None:
 
 
 def test_retention_up_to_the_position_loses_no_command() -> None:
-    """A log that starts exactly at the position has all that is needed, and one that starts before it too."""
+    """The log may start at the position, or before it."""
     assert offsets(CommandIntake().admit(8, 8, records(8))) == [8]
     assert offsets(CommandIntake().admit(8, 7, records(7, 8))) == [8]
 
 
-def test_a_log_full_of_markers_is_decided_whole() -> None:
-    """Publishers' transaction markers between commands cost a second reading each, and no command."""
+def test_transaction_markers_lose_no_command() -> None:
+    """Two markers follow each command, so the commands are at offsets 0, 3, 6 and 9."""
     pipeline = Pipeline(marker=lambda: 2)
     for n in range(4):
         pipeline.say(add_memory(f"text {n}"))
@@ -94,7 +94,7 @@ def test_a_log_full_of_markers_is_decided_whole() -> None:
 
 
 def test_the_sequencer_stops_where_unread_commands_are_gone() -> None:
-    """Nothing is decided behind a loss: the state stays where it was."""
+    """No command after the loss is decided, and the position stays."""
     pipeline = Pipeline()
     pipeline.say(add_memory())
     asyncio.run(pipeline.log.append(0, [pipeline.record(add_memory()) for _ in range(3)]))

@@ -91,7 +91,7 @@ def test_additions_are_saved_after_half_a_minute_even_if_no_command_follows(part
 
 @pytest.mark.parametrize(("partitions", "saved_offset"), [(1, 0), (2, 150)])
 def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatch, partitions, saved_offset):
-    """One process may come to hold them all."""
+    """One process may own all partitions. So 150 facts fit into a limit of 250, but not into half of it."""
     monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 250)
 
     async def story():
@@ -105,6 +105,7 @@ def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatc
 
 
 def test_a_crash_leaves_no_more_to_replay_than_the_limit(partition, monkeypatch):
+    """Every third batch of 50 exceeds the limit and is saved, so only the seventh is replayed."""
     monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 120)
 
     async def story():
@@ -122,10 +123,10 @@ def test_a_standby_takes_over_with_its_unsaved_state(partition):
         owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
         await owner.start()
         await partition.decide(owner, *messages(5))
-        standby, heir = partition.create_standby(), partition.create_loop()
+        standby, successor = partition.create_standby(), partition.create_loop()
         await standby.catch_up()
-        assert (await heir.start(standby.hand_over), partition.saved_offset) == (0, 0)
-        transaction = await partition.decide(heir, *messages(1))
+        assert (await successor.start(standby.hand_over), partition.saved_offset) == (0, 0)
+        transaction = await partition.decide(successor, *messages(1))
         assert decode_fact(transaction.facts[0]).payload.number == 5
 
     asyncio.run(story())
@@ -148,8 +149,8 @@ def test_a_take_over_waits_for_a_save_only_after_a_long_replay(partition, monkey
     asyncio.run(story())
 
 
-def test_a_standby_saves_when_the_facts_stop_and_not_while_they_come(partition):
-    """So the save is done before the session of a failed owner ends."""
+def test_a_standby_saves_once_no_more_facts_arrive(partition):
+    """If the owner has failed, the save is done before its session times out."""
 
     async def story():
         owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
@@ -171,19 +172,19 @@ def test_a_standby_saves_when_the_facts_stop_and_not_while_they_come(partition):
 
 @pytest.mark.parametrize("role", ["owner", "standby"])
 def test_guarantee_7_an_erased_digest_leaves_the_files_within_five_seconds(partition, role):
-    """The write-ahead log counts, too. A reader only delays it."""
+    """That includes the write-ahead log. An open read transaction only delays it."""
 
     async def story():
-        owner = keeper = partition.create_loop()
+        owner = snapshot_writer = partition.create_loop()
         if role == "standby":
             owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
-            keeper = partition.create_standby()
-        work = keeper.step if role == "owner" else keeper.catch_up
+            snapshot_writer = partition.create_standby()
+        work = snapshot_writer.step if role == "owner" else snapshot_writer.catch_up
         await owner.start()
         transaction = await partition.decide(owner, *messages(3))
         first, second, kept = map(decode_fact, transaction.facts)
         await work()
-        keeper.save()
+        snapshot_writer.save()
         assert all(partition.has_bytes(fact.digest) for fact in (first, second, kept))
 
         async def erase(fact):

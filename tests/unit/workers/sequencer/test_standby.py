@@ -1,4 +1,4 @@
-"""A standby hands over the state that the facts give, whatever has happened to the log while it followed."""
+"""A standby takes over with the owner's state, even after compaction, erasures or lost facts."""
 
 import asyncio
 import itertools
@@ -50,10 +50,10 @@ class Group:
     async def take_over(self):
         """Make the standby the owner, compare the two snapshots, and return how many records it had to replay."""
         self.owner.save()
-        heir = SequencerLoop(self.log.again(), lambda: self.open(1), Rules())
-        replayed_count = await heir.start(self.standby.hand_over)
-        heir.save()
-        assert heir.state.position == self.owner.state.position
+        successor = SequencerLoop(self.log.again(), lambda: self.open(1), Rules())
+        replayed_count = await successor.start(self.standby.hand_over)
+        successor.save()
+        assert successor.state.position == self.owner.state.position
         assert describe(self._databases[1]) == describe(self._databases[0])
         return replayed_count
 
@@ -111,7 +111,7 @@ def test_records_that_fill_a_page_alone_are_followed(group, monkeypatch):
 
 @pytest.mark.parametrize("regrown_count", [0, 1, 9])
 @pytest.mark.parametrize("looks_again", [False, True])
-def test_facts_that_the_log_has_lost_are_forgotten_although_it_has_grown_since(group, regrown_count, looks_again):
+def test_a_standby_drops_lost_facts_even_if_the_log_has_regrown(group, regrown_count, looks_again):
     async def story():
         await group.owner.start()
         await group.decide(*add_memories(2))
