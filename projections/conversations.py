@@ -30,14 +30,14 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
 
     store = selection.store
     sources = selection.sources
-    hidden_until = {
-        owner: await selection.hidden_until(Source(partition, keys.by_owner("messages", selection.tenant, *owner)))
-        for partition, _, _, owner in sources
-        if owner is not None and owner in selection.hidden
-    }
+    hidden_until = await _find_hidden_until(selection)
+
+    # Undated rows may belong anywhere in the order, so all of them are read.
     undated = {key: row for _, key, row in await merge_pages(store, sources, after=(UNDATED, ""))}
     for row in undated.values():
         await consider(row)
+
+    # Then go back in time, until no further row can be among the newest.
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:
@@ -50,6 +50,16 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
                 await consider(row)
         place = page[-1][:2]
     return conversations[::-1][:limit]
+
+
+async def _find_hidden_until(selection: OwnedRows) -> dict[tuple[str, str], int]:
+    """Return, for each owner who is being erased, the timestamp before which all messages are hidden."""
+    hidden_until = {}
+    for source in selection.sources:
+        if source.owner is not None and source.owner in selection.hidden:
+            messages = Source(source.partition, keys.by_owner("messages", selection.tenant, *source.owner))
+            hidden_until[source.owner] = await selection.hidden_until(messages)
+    return hidden_until
 
 
 async def count_erased_after(selection: OwnedRows, message: MessageRow, later: Sequence[MessageRow]) -> int:

@@ -100,17 +100,14 @@ def open_transport(
         message = 'no memory was named. Pass a folder, as in Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
         raise Invalid(message)
     _require_place(where)
+
     place = os.fspath(where)
     if place.lower().startswith(("http://", "https://")):
         from mnemolog.client.http_transport import HttpTransport
 
-        if options.model or options.settings or options.exclusive:
-            folder_arguments = ", ".join(
-                ["model", "exclusive", *(name for name in options.settings if name != "model")]
-            )
-            message = f"{folder_arguments} are for a folder: a server has its own models and settings"
-            raise Invalid(message)
+        _reject_folder_options(options)
         return HttpTransport(place, token, verify, options.tenant)
+
     if "://" in place or _HOST.fullmatch(place):
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)
@@ -122,6 +119,14 @@ def open_transport(
     if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
         return FolderTransport(None, options)
     return FolderTransport(Path(place), options)
+
+
+def _reject_folder_options(options: FolderOptions) -> None:
+    """Raise Invalid for an option that a server would silently ignore."""
+    if options.model or options.settings or options.exclusive:
+        folder_arguments = ", ".join(["model", "exclusive", *(name for name in options.settings if name != "model")])
+        message = f"{folder_arguments} are for a folder: a server has its own models and settings"
+        raise Invalid(message)
 
 
 class _UnansweredWrites:

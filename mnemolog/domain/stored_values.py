@@ -87,8 +87,8 @@ def _dump_text(value: object) -> str:
 def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int, *, is_data: bool) -> Iterator[str]:
     """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time."""
     plain_values = []
-    for key, field in node.items() if isinstance(node, dict) else (("", element) for element in node):
-        if field == known_text or (not is_data and (is_mark(key) or _is_identifier(key, field))):
+    for key, field in _iterate_fields(node, is_data=is_data):
+        if field == known_text:
             continue
         if key and is_data and not _FIELD_NAME.fullmatch(key):  # A result may be keyed by names or numbers.
             plain_values.append(key)
@@ -101,6 +101,14 @@ def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int
 
     if plain_values:
         yield ("; " if isinstance(node, dict) else "\n").join(plain_values)
+
+
+def _iterate_fields(node: dict[str, Any] | list[Any], *, is_data: bool) -> Iterator[tuple[str, Any]]:
+    """Yield an object's fields, or an array's elements with the key "". Only data keeps its marks and ids."""
+    fields = node.items() if isinstance(node, dict) else (("", element) for element in node)
+    for key, field in fields:
+        if is_data or not (is_mark(key) or _is_identifier(key, field)):
+            yield key, field
 
 
 def _parse_json(value: Any) -> Any:

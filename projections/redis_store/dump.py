@@ -17,6 +17,8 @@ from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker,
 _STEP_ITEMS = 500
 _SHORT_LIST_OFFSETS = 20
 _ATTEMPTS = 10
+_WRONG_MEMBER = (0, "?")
+"""Replaces a member whose score was altered. No row has this key, so the index's digest cannot match."""
 
 
 class RedisDump:
@@ -24,13 +26,13 @@ class RedisDump:
 
     def __init__(self, client: Client, *, app: str = "mnemolog") -> None:
         """`app` is the deployment's name."""
-        self._wire = RedisTransport(client)
-        self._versions = VersionTracker(self._wire, app, None)
+        self._redis = RedisTransport(client)
+        self._versions = VersionTracker(self._redis, app, None)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the checkpoint of a partition's views, or None."""
         for _ in range(_ATTEMPTS):
-            (text,) = await self._wire.ask(("GET", (await self._versions.names(partition)).checkpoint))
+            (text,) = await self._redis.ask(("GET", (await self._versions.names(partition)).checkpoint))
             stored = parse_checkpoint(text)
             if not isinstance(stored, str):
                 return None if stored == DISCARDED else stored
@@ -38,50 +40,50 @@ class RedisDump:
         return None
 
     async def rows(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredRow]:
-        """Yield rows with their places."""
-        names = await self._versions.names(partition)
-        async for keys in self._scan_keys(names.rows, None if only is None else [names.row(key) for key in only]):
-            (packed_rows,) = await self._wire.ask(("MGET", *keys))
+        """Yield rows, each with its entries in the indexes."""
+        layout = await self._versions.names(partition)
+        async for keys in self._scan_keys(layout.rows, None if only is None else [layout.row(key) for key in only]):
+            (packed_rows,) = await self._redis.ask(("MGET", *keys))
             for key, row in zip(keys, packed_rows, strict=True):
                 if row is not None:
-                    yield _parse_row(key.removeprefix(names.rows.encode()).decode(), row)
+                    yield _parse_row(key.removeprefix(layout.rows.encode()).decode(), row)
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield all indexes, or those in `only`, with the digest and the number of their members."""
-        names = await self._versions.names(partition)
-        prefix = names.index("")
-        async for keys in self._scan_keys(prefix, None if only is None else [names.index(name) for name in only]):
+        layout = await self._versions.names(partition)
+        prefix = layout.index("")
+        async for keys in self._scan_keys(prefix, None if only is None else [layout.index(name) for name in only]):
             index_names = [key.removeprefix(prefix.encode()).decode() for key in keys]
             range_commands = (("ZRANGE", key, 0, _STEP_ITEMS - 1, "WITHSCORES") for key in keys)
-            scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *index_names), *range_commands)
+            scores, *pages = await self._redis.ask(("ZMSCORE", layout.directory, *index_names), *range_commands)
             for name, score, page in zip(index_names, scores, pages, strict=True):
                 if page or score is not None:
-                    yield StoredIndex(name, *await self._digest_index(names, name, page), listed=score == b"0")
+                    yield StoredIndex(name, *await self._digest_index(layout, name, page), listed=score == b"0")
         if only is None:
-            async for name in self._find_dangling_names(names):
+            async for name in self._find_dangling_names(layout):
                 yield StoredIndex(name, 0, 0)
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
         """Return the names of the lists that lack some of these fact offsets."""
-        names = await self._versions.names(partition)
+        layout = await self._versions.names(partition)
         incomplete_lists = list[str]()
         # Most lists are a memory's, and short: their first offsets are read together.
-        first_pages = await self._wire.ask(
-            *(("LRANGE", names.offsets(name), 0, _SHORT_LIST_OFFSETS) for name, _ in expected)
+        first_pages = await self._redis.ask(
+            *(("LRANGE", layout.offsets(name), 0, _SHORT_LIST_OFFSETS) for name, _ in expected)
         )
         for (name, offsets), first_page in zip(expected, first_pages, strict=True):
             if missing := set(offsets).difference(map(int, first_page)):
-                keys = [names.checkpoint, names.offsets(name)]
-                _, *pages = await self._wire.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
+                keys = [layout.checkpoint, layout.offsets(name)]
+                _, *pages = await self._redis.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
                 if missing.difference(int(offset) for page in pages for offset in page):
                     incomplete_lists.append(name)
         return incomplete_lists
 
     async def close(self) -> None:
         """Close every connection."""
-        await self._wire.close()
+        await self._redis.close()
 
-    async def _digest_index(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
+    async def _digest_index(self, layout: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
         stem = stem_of(index)
         members = page[::2]
@@ -91,29 +93,29 @@ class RedisDump:
             # Every score must be 0: another one would change the order in which pages are read.
             pairs = zip(members, scores, strict=True)
             digest += digest_members(
-                unpack_member(member, stem) if score == b"0" else (0, "?") for member, score in pairs
+                unpack_member(member, stem) if score == b"0" else _WRONG_MEMBER for member, score in pairs
             )
             size += len(members)
             if len(members) < _STEP_ITEMS:
                 break
-            members, scores = await self._read_members_after(names.index(index), members[-1])
+            members, scores = await self._read_members_after(layout.index(index), members[-1])
 
         # Pages may miss a member with another score, but the set counts it.
         if size >= _STEP_ITEMS:
-            (size,) = await self._wire.ask(("ZCARD", names.index(index)))
+            (size,) = await self._redis.ask(("ZCARD", layout.index(index)))
         return digest, size
 
     async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
         """Return the next members of a set, and their scores. By rank, Kvrocks would walk through all earlier ones."""
-        (page,) = await self._wire.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
+        (page,) = await self._redis.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
         members = sorted(member for member in page if member > last)  # Other scores may break the order.
-        return members, (await self._wire.ask(("ZMSCORE", key, *members)))[0] if members else []
+        return members, (await self._redis.ask(("ZMSCORE", key, *members)))[0] if members else []
 
-    async def _find_dangling_names(self, names: PartitionKeys) -> AsyncIterator[str]:
+    async def _find_dangling_names(self, layout: PartitionKeys) -> AsyncIterator[str]:
         """Yield the names in the directory that have no index."""
         last = b""
-        while page := (await self._read_members_after(names.directory, last))[0]:
-            sizes = await self._wire.ask(*(("ZCARD", names.index(name.decode())) for name in page))
+        while page := (await self._read_members_after(layout.directory, last))[0]:
+            sizes = await self._redis.ask(*(("ZCARD", layout.index(name.decode())) for name in page))
             for name, size in zip(page, sizes, strict=True):
                 if not size:
                     yield name.decode()
@@ -124,7 +126,7 @@ class RedisDump:
             for start in range(0, len(only), _STEP_ITEMS):
                 yield [key.encode() for key in only[start : start + _STEP_ITEMS]]
             return
-        async for keys in scan_keys(self._wire, prefix):
+        async for keys in scan_keys(self._redis, prefix):
             yield keys
 
 

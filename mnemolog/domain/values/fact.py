@@ -30,30 +30,39 @@ SEALED = (
 
 
 class Fact(NamedTuple):
-    """A decoded fact: number `nth` among the `of` facts that its command produced. `time` is in µs.
-
-    `digest` is empty if the fact does not come from a part of the command.
-    """
+    """A decoded fact. `docs/reference/formats.md` defines its hashes."""
 
     payload: Payload
     time: int
+    """The timestamp, in µs."""
     subject: str
+    """What the fact is about: the id of its stream's entity, or an entry in it, such as `message/ID`."""
     tenant: str
     stream: str
     version: int
+    """The fact's number in its stream, from 0."""
     slot: int
     ordinal: int
+    """The fact's number in its slot, without gaps."""
     command: str
+    """The id of the command that has produced the fact."""
     nth: int
     of: int
+    """The fact is number `nth` among the `of` facts of its command."""
     actor: str
     rules: str
+    """Identifies the settings under which the command was decided."""
     salt: bytes
     digest: bytes
+    """The hash of the command's part that the fact comes from; empty if there is no such part."""
     link: bytes
+    """The salted hash of the fact, which outlasts its erasure."""
     chain: bytes
+    """The hash chain of the stream, up to this fact."""
     source: Position
+    """The position of the command in its log."""
     offset: int = 0
+    """The position of the fact in its partition."""
 
     def at(self, offset: int) -> Self:
         """Return a copy with this log offset; `_replace` would take twice as long."""

@@ -85,21 +85,10 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
         refuse_foreign(request, any_host=gateway.settings.no_auth_anywhere)
         settings = gateway.settings
         return Principal(settings.no_auth_tenant, "anonymous", rights=RIGHTS, opens_as=settings.no_auth_user)
+
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
     credential = credential.strip()
-    principal = None
-    refusal_reason = ""
-    if credential and len(credential) <= _MAX_CREDENTIAL_CHARACTERS and scheme.lower() in {"token", "bearer"}:
-        if scheme.lower() == "bearer" and credential.count(".") == _JWT_DOTS:
-            principal = await _authenticate_client(gateway, credential)
-            if principal is None and gateway.issuer is not None:
-                match await oidc.principal(gateway.issuer, credential, gateway.clock()):
-                    case oidc.Invalid(refusal_reason):
-                        pass
-                    case Principal() as principal:
-                        pass
-        if principal is None:
-            principal = await _authenticate_token(gateway, credential)
+    principal, refusal_reason = await _verify_credential(gateway, scheme.lower(), credential)
     if principal is None:
         if credential:
             gateway.refusals.record_refusal(request, refusal_reason)
@@ -107,6 +96,28 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
         headers = {"www-authenticate": "Token" if entrance == "token" else resource.challenge(gateway.issuer, request)}
         raise Problem(Failure.UNAUTHENTICATED, f"{problem}; {_CREDENTIAL_HINT}", headers=headers)
     return principal
+
+
+async def _verify_credential(gateway: Gateway, scheme: str, credential: str) -> tuple[Principal | None, str]:
+    """Try a credential as a JWT of ours, as one of the OIDC issuer, and as an API token.
+
+    Return its principal or None, and why it is no valid token of the issuer, if that was checked.
+    """
+    if not credential or len(credential) > _MAX_CREDENTIAL_CHARACTERS or scheme not in {"token", "bearer"}:
+        return None, ""
+
+    refusal_reason = ""
+    if scheme == "bearer" and credential.count(".") == _JWT_DOTS:
+        if (client := await _authenticate_client(gateway, credential)) is not None:
+            return client, ""
+        if gateway.issuer is not None:
+            match await oidc.principal(gateway.issuer, credential, gateway.clock()):
+                case Principal() as principal:
+                    return principal, ""
+                case oidc.Invalid(reason):
+                    refusal_reason = reason
+
+    return await _authenticate_token(gateway, credential), refusal_reason
 
 
 def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
