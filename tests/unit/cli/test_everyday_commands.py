@@ -61,7 +61,7 @@ def test_a_lie_is_found_by_its_first_line_and_its_undo_is_reversed_as_printed(ru
 def test_a_receipt_without_a_key_says_how_to_make_one_and_erases_nothing(run, key):
     run("add", "Ann likes tea.", "--user", "ann")
     assert "mnemolog audit sign" in run("people", "erase", "ann", "--receipt", "receipt.json", *key, code=2)
-    assert "--agent assistant" in run("audit", "show", "--user", "ann", code=2)
+    assert "Ann likes tea." in run("audit", "show", "--user", "ann")
     assert run("people", "erase", "ann").startswith("erased: the data of 1 agent (")
 
 

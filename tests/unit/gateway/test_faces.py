@@ -113,11 +113,11 @@ def test_an_unknown_route_names_the_docs(path: str, advice: str) -> None:
 
 def test_our_own_fields_on_saps_route_lead_to_our_own_route() -> None:
     server = Server()
-    assert "use /memories" in server.send("POST", "/v1/memories", json={"text": "Likes tea.", "user": "ada"}).text
-    assert "use /memories" in server.send("POST", "/v1/memories/search", json={"query": "drinks", "user": "ada"}).text
-    assert "use /memories" in server.send("GET", "/v1/memories?user=ada").text
+    assert "use /memories" in server.sap("POST", "/v1/memories", json={"text": "Likes tea.", "user": "ada"}).text
+    assert "use /memories" in server.sap("POST", "/v1/memories/search", json={"query": "drinks", "user": "ada"}).text
+    assert "use /memories" in server.sap("GET", "/v1/memories?user=ada").text
 
-    misspelt = server.send("POST", "/v1/memories", json={"agentID": "planner", "invokerId": "ada", "content": "c"})
+    misspelt = server.sap("POST", "/v1/memories", json={"agentID": "planner", "invokerId": "ada", "content": "c"})
     assert "did you mean `invokerID`" in misspelt.text
     assert "use /memories" not in misspelt.text
 
