@@ -47,14 +47,14 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
     bare, publisher_seconds = [], []
     receipts: list[Receipt] = []
     with Publisher(servers, tenant="acme", actor="agent/bench", topic_prefix=prefix) as agent:
-        with _sequencer(folder):
+        with run_sequencer(folder):
             where = _session(agent)
         for _ in range(_ROUNDS):
             bare.append(_bare(servers, f"bare-{prefix}memory.commands", commands // _ROUNDS))
             seconds, sent = _measure_publisher(agent, where, len(receipts), commands // _ROUNDS)
             publisher_seconds.append(seconds)
             receipts += sent
-        with _sequencer(folder):
+        with run_sequencer(folder):
             begun = time.perf_counter()
             _check(agent.outcomes(receipts, _WAIT), receipts, 0)
             backlog_seconds = time.perf_counter() - begun
@@ -126,7 +126,8 @@ def _check(outcomes: list[Outcome], receipts: list[Receipt], start: int) -> None
 
 
 @contextlib.contextmanager
-def _sequencer(folder: Path) -> Iterator[None]:
+def run_sequencer(folder: Path) -> Iterator[None]:
+    """Run a sequencer in another process, with the settings of the environment."""
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "sequencer", "--data", str(folder / "worker")]
     with (folder / "worker.log").open("ab") as log:
         worker = subprocess.Popen(command, stdout=log, stderr=log)  # noqa: S603 -- our own command

@@ -18,6 +18,11 @@ USER_PREFIX = "/for-user"
 """Goes before the path of a narrowed request. A server that would ignore the header has no such path."""
 USER_ARGUMENT = "for_user"
 """Narrows a call on a folder, which has no headers."""
+POSITION_HEADER = "mnemolog-position"
+"""Makes a read wait until the views include the writes at these positions, of which it may name `MAX_POSITIONS`."""
+MAX_POSITIONS = 16
+PUBLISH = "publishing.publish"
+"""The call on a folder that stands for `POST /commands`."""
 _EXAMPLE_ID = "019a9c3e-5f10-7a41-8b2c-0d4e6f708192"
 
 

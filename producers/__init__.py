@@ -1,15 +1,16 @@
 """Publish commands to Kafka or over HTTP, and get their outcomes.
 
-    with Publisher("localhost:9092", tenant="acme", actor="agent/planner") as publisher:
-        receipt = publisher.add_memory(agent="planner", invoker="ann", content="Ann prefers dark mode.")
+    with Publisher("localhost:9092", tenant="acme", actor="agent/planner", inbox=True) as publisher:
+        receipt = publisher.publish(MemoryEvent(user="ann", text="Ann prefers dark mode."))
         print(publisher.outcome(receipt).result)
 
-`Publisher("http://127.0.0.1:8080", …)` publishes to a server without Kafka.
+`Publisher("http://127.0.0.1:8080", …)` publishes to a server without Kafka, and `Memory.publisher()` also to a folder.
 """
 
 from __future__ import annotations
 
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
+from mnemolog.producers.async_publisher import AsyncPublisher
 from mnemolog.producers.errors import (
     Away,
     Invalid,
@@ -22,6 +23,7 @@ from mnemolog.producers.errors import (
     TopicMissing,
     Unavailable,
 )
+from mnemolog.producers.events import MemoryEvent, TurnEvent
 from mnemolog.producers.prepared_commands import ABSENT, Absent
 from mnemolog.producers.publisher import Publisher
 from mnemolog.producers.receipt import Placed, Receipt
@@ -30,9 +32,11 @@ __all__ = [
     "ABSENT",
     "Absent",
     "Accepted",
+    "AsyncPublisher",
     "Away",
     "Invalid",
     "Late",
+    "MemoryEvent",
     "NotAllowed",
     "NotPublished",
     "Outcome",
@@ -45,5 +49,6 @@ __all__ = [
     "Timeout",
     "TooLarge",
     "TopicMissing",
+    "TurnEvent",
     "Unavailable",
 ]

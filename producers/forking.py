@@ -5,16 +5,16 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 
-from mnemolog.producers.errors import Invalid, Unavailable
+from mnemolog.producers.errors import CLOSED, Invalid, Unavailable
 from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Receipt
-from mnemolog.producers.transport import Transport
+from mnemolog.producers.transport import Transport, can_buffer
 
 
 def require_own_process(pid: int) -> None:
     """Raise Invalid unless this is the process that has sent a command: no answer reaches any other."""
     if pid != os.getpid():
-        message = "this receipt is from before this process was forked; only the parent process can wait for it"
+        message = "this receipt was created before the process forked; only the parent process can wait for it"
         raise Invalid(message)
 
 
@@ -27,6 +27,11 @@ class PerProcess:
         # Inherited transports stay here unused, because closing them would disturb the parent's connections.
         self._by_pid = {os.getpid(): connect()}
         self._closed = False
+
+    def can_buffer(self, prepared: PreparedCommand, /) -> bool:
+        """Return whether `send` would return without waiting."""
+        transport = self._by_pid.get(os.getpid())
+        return transport is not None and can_buffer(transport, prepared)
 
     def send(self, prepared: PreparedCommand, /) -> Receipt:
         """Start sending a command. Raises Unavailable if a forked process cannot connect."""
@@ -54,8 +59,7 @@ class PerProcess:
         pid = os.getpid()
         if pid not in self._by_pid:
             if self._closed:
-                message = "this publisher has been closed; create a new one"
-                raise Unavailable(message)
+                raise Unavailable(CLOSED)
             # No lock, as a fork could inherit it while held. If two threads connect at once, the loser closes its
             # transport.
             transport = self._connect()

@@ -85,12 +85,12 @@ def _explain_error(servers: str, error: KafkaError, logged_error: BaseException 
     reason = repr(error) if logged_error is None else str(logged_error)
     if _is_refused_login(logged_error):
         return NotAllowed(
-            f"Kafka at {servers} refuses this login: {reason}; check sasl_mechanism, sasl_plain_username and the"
+            f"Kafka at {servers} rejected the login: {reason}; check sasl_mechanism, sasl_plain_username and the"
             " password"
         )
     return Unavailable(
-        f"Kafka at {servers} does not answer: {reason}. Check that it is running, that this machine can reach it, and"
-        " whether it requires TLS or a login"
+        f"cannot connect to Kafka at {servers}: {reason}. Check that it is running and reachable, and whether it"
+        " requires TLS or a login"
     )
 
 

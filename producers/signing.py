@@ -44,7 +44,7 @@ class KeyFile:
             self.url = str(fields.get("url") or "")
             self.key = SigningKey(bytes.fromhex(fields["key"]))
         except ImportError:
-            message = "signing needs a library: pip install cryptography"
+            message = "signing requires the cryptography package: pip install cryptography"
             raise Invalid(message) from None
         except (KeyError, ValueError, TypeError) as error:
             reason = f"it has no {error.args[0]}" if isinstance(error, KeyError) else "its key is not 32 bytes in hex"
@@ -59,7 +59,7 @@ class KeyFile:
         try:
             return cls(json_of(Path(file).read_bytes()))
         except (OSError, Malformed) as error:
-            message = f"the key file {file} cannot be read: {error}; check its path and permissions"
+            message = f"cannot read key file {file}: {error}; check its path and permissions"
             raise Invalid(message) from None
 
 
@@ -76,7 +76,7 @@ class Signer:
         self._clock = clock or _read_clock
         self._lock = threading.Lock()
         self._renewing: threading.Thread | None = None
-        self._renewal_failure: object = "the key file names no server that could renew it; run `mnemolog keys renew`"
+        self._renewal_failure: object = "the key file has no server URL for automatic renewal"
         self._expires_at = self._renew_at = self._last_attempt_at = 0
         self._accept_grant(key.grant)
 
@@ -115,7 +115,7 @@ class Signer:
             renewal_thread.join()
         if now >= self._expires_at:
             message = (
-                f"the grant of the key {self._file.id} ended at {to_text(self._expires_at)}: {self._renewal_failure};"
+                f"the grant for key {self._file.id} expired at {to_text(self._expires_at)}: {self._renewal_failure};"
                 " renew it with `mnemolog keys renew`"
             )
             raise NotAllowed(message)
@@ -131,11 +131,11 @@ class Signer:
         grant = read_grant(text)
         expiry = None if grant is None else instant(grant.ends)
         if grant is None or expiry is None:
-            message = f"the grant of the key {file.id} cannot be read; renew it with `mnemolog keys renew`"
+            message = f"cannot read the grant for key {file.id}; renew it with `mnemolog keys renew`"
             raise Invalid(message)
         if (grant.tenant, grant.actor, grant.key) != (file.tenant, file.actor, file.key.public):
             message = (
-                f"the grant of the key {file.id} does not match the key file's key, tenant or actor; renew it with"
+                f"the grant for key {file.id} does not match the key file's key, tenant or actor; renew it with"
                 " `mnemolog keys renew`"
             )
             raise Invalid(message)
@@ -151,7 +151,7 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
     """Return tenant and actor of a publisher that signs: those of its key. Raises Invalid if others are given."""
     if (tenant or signer.tenant, actor or signer.actor) != (signer.tenant, signer.actor):
         message = (
-            f"the key signs for the tenant {signer.tenant} as {signer.actor}, and for nobody else; leave out tenant"
+            f"the key can only sign for tenant {signer.tenant} as {signer.actor}; leave out tenant"
             " and actor, or use another key"
         )
         raise Invalid(message)
@@ -173,7 +173,7 @@ def renewed(key: KeyFile, url: str = "") -> str:
     except RequestRefused as refusal:
         raise refusal.reason from None
     except (KeyError, TypeError):
-        message = f"{url or key.url} does not respond like a mnemolog server; check the URL"
+        message = f"{url or key.url} does not look like a mnemolog server; check the URL"
         raise Unavailable(message) from None
     finally:
         server.close()

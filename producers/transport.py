@@ -30,3 +30,9 @@ class Transport(Protocol):
     def close(self) -> None:
         """Flush, then close all connections."""
         ...
+
+
+def can_buffer(transport: Transport, prepared: PreparedCommand) -> bool:
+    """Return whether `send` would return without waiting. A transport says so with an optional method of this name."""
+    method = getattr(transport, "can_buffer", None)
+    return method is not None and method(prepared)

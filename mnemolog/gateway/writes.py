@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 
+from mnemolog.api import MAX_POSITIONS, POSITION_HEADER
 from mnemolog.domain.values.ids import SLOTS
 from mnemolog.domain.values.records import Position
 from mnemolog.gateway.call import Call, Gateway
@@ -17,34 +18,32 @@ from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, invalid
 
 COMMAND = "mnemolog-command"
-POSITION = "mnemolog-position"
 IDEMPOTENCY = "idempotency-key"
 _TOKEN = re.compile(r"([0-9]{1,4})/([0-9]{1,18}):([0-9]{1,18})")
-_MAX_TOKENS = 16
 _FIRST_POLL_SECONDS = 0.005
 _POLL_SECONDS = 0.1
 
 
 def write_headers(ctx: Context) -> dict[str, str]:
-    """Return the headers that name a call's first command, and the positions of up to `_MAX_TOKENS` slots."""
+    """Return the headers that name a call's first command, and the positions of up to `MAX_POSITIONS` slots."""
     headers = {} if ctx.command_id is None else {COMMAND: ctx.command_id}
     if ctx.positions:
-        headers[POSITION] = ",".join(
-            f"{slot}/{position}" for slot, position in list(ctx.positions.items())[:_MAX_TOKENS]
+        headers[POSITION_HEADER] = ",".join(
+            f"{slot}/{position}" for slot, position in list(ctx.positions.items())[:MAX_POSITIONS]
         )
     return headers
 
 
 async def honour_positions(call: Call) -> None:
     """Wait until the views reach the positions in the request. Raises ServiceError on a bad header or a timeout."""
-    header = ",".join(call.request.headers.getlist(POSITION))
+    header = ",".join(call.request.headers.getlist(POSITION_HEADER))
     if not header.strip():
         return
     tokens = [token.strip() for token in header.split(",")]
     matches = [_TOKEN.fullmatch(token) for token in tokens]
     positions = [(int(match[1]), Position(int(match[2]), int(match[3]))) for match in matches if match]
-    if len(positions) < len(matches) or len(positions) > _MAX_TOKENS or any(slot >= SLOTS for slot, _ in positions):
-        message = f"must be a position from an earlier response, slot/epoch:offset, at most {_MAX_TOKENS} of them"
+    if len(positions) < len(matches) or len(positions) > MAX_POSITIONS or any(slot >= SLOTS for slot, _ in positions):
+        message = f"must be a position from an earlier response, slot/epoch:offset, at most {MAX_POSITIONS} of them"
         raise invalid(message, "header", "Mnemolog-Position")
     wait = call.gateway.settings.position_wait
     # All positions share one deadline, so naming more of them does not lengthen the wait.

@@ -36,7 +36,7 @@ PUBLIC_CALLS = [
 """The asynchronous client sends the same requests."""
 EXCUSED_CALLS = {
     "Memory": "answers conversations export get get_message history iterate origin people preview_retention receipt"
-    " retention wait_indexed",
+    " retention wait_indexed wait_visible",
     "Conversation": "context",
     "Turn": "describe_tools mark_cache resume",
 }

@@ -37,6 +37,7 @@ _DATES = (
 _AMBIGUOUS = re.compile(r"\d{1,2}/\d{1,2}/\d{2,4}.*")
 _SECONDS_DIGITS, _MILLISECONDS_DIGITS = 10, 13
 """Number of digits of a time in seconds, and in milliseconds, since 1970."""
+_MICROSECONDS_DIGITS = 16
 _NOON = 12
 _MONTHS_PER_YEAR = 12
 
@@ -101,6 +102,8 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
     normalized = " ".join(text.split())
     if normalized.isdecimal() and len(normalized) in {_SECONDS_DIGITS, _MILLISECONDS_DIGITS}:
         return _describe_time(int(normalized) * (1_000_000 if len(normalized) == _SECONDS_DIGITS else 1_000), zone)
+    if normalized.isdecimal() and len(normalized) == _MICROSECONDS_DIGITS:  # the `time` of a published fact
+        return _describe_time(int(normalized), zone)
     exact = _parse_iso(normalized)
     if exact is not None and exact.tzinfo is not None:
         return ParsedTime(from_datetime(exact))

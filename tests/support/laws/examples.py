@@ -36,6 +36,7 @@ EXAMPLES = {
     "an erasure reaches a tool's hits": "a=written; b=search with tool@a; c=erase statement@a",
     "an erased call leaves a note": "a=paid; b=erase call@a",
     # Holds
+    "a published turn is learned and undone like any other": "a=published; b=learn; c=undo chat@a",
     "a hold puts off an erasure": "a=logged; b=hold; c=forget user; d=release; e=forget user",
     "a hold keeps a retired rule": "a=shared; b=ask about@a; c=hold; d=retire@a; e=month passes",
     "a hold keeps an old rule": "a=shared; b=ask about@a; c=hold; d=memories expire; e=delete memory@a",

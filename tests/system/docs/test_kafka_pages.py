@@ -161,17 +161,27 @@ def describe_turn(memory, user):
     return [(message.role, message.text, message.metadata) for message in (question, *replies)]
 
 
+def test_the_first_publishing_program_runs_on_kafka_with_only_its_connections_changed(site, terminal):
+    page = Page("kafka/publishing.md", end="## Publish a turn")
+    on_folder = 'memory = Memory("./memory")\npublisher = memory.publisher()\n'
+    on_kafka = page.take("inbox=True", site.address).code
+
+    terminal.run(page.take(on_folder, {on_folder: on_kafka}))
+    replayed = terminal.run(page.take("audit replay", {"--data ./memory": "--tenant acme"}))
+    assert "I have moved" in replayed
+    assert "Bergen" not in replayed
+
+
 def test_the_story_of_the_publishing_page(site, terminal):
     inbox = {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"}
 
     with Page("kafka/publishing.md", "## Publish a turn", "## Other ways in") as page:
         terminal.run(page.take("inbox=True", site.address))
         for program in ("def put_home", "def say", "memory.given", "memory.history"):
-            # A reader takes longer from one program to the next than the views need.
-            site.memory.conversation("barrier", user="ann").add("system", "This returns once the views show it.")
             printed = terminal.run(page.take(program))
 
         terminal.run(page.take("audit replay", {"TIME": printed.strip()}))
+        terminal.run(page.take("AsyncPublisher", site.address))
         terminal.run(page.take("conversations shop"))
         assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]
 

@@ -8,7 +8,7 @@ import io
 import json
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,9 @@ from typing import Any
 import httpx
 import pytest
 
+from mnemolog import AsyncMemory, AsyncPublisher, Memory, MemoryEvent, Publisher
 from mnemolog.cli.main import main
+from mnemolog.client import NotAllowed
 from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.process.server_process import ServerProcess
@@ -153,6 +155,67 @@ def test_what_one_gateway_acknowledged_the_other_reads_lists_counts_and_finds_at
         query = {"agentID": f"agent-{number}", "invokerID": "i", "query": f"text number {number}", "threshold": 0.9}
         found = caller.other.post("/v1/memories/search", json=query)
         assert [row["id"] for row in found.json()["value"]] == [added.json()["id"]], found.text
+
+
+def test_guarantee_5_none_of_200_reads_after_wait_visible_is_stale(deployment, tenant):
+    """In each of five rounds, the projectors are held back while 20 users are written. Both gateways read each."""
+    token = deployment.operate("tokens", "create", "--tenant", tenant)["token"]
+    cluster, users = deployment.cluster, [f"user-{number}" for number in range(20)]
+
+    with (
+        Publisher(cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix) as publisher,
+        Memory(deployment.one.url, token=token) as one,
+        Memory(deployment.other.url, token=token) as other,
+        ThreadPoolExecutor(len(users)) as pool,
+    ):
+
+        def wait_and_count(user, receipt):
+            one.wait_visible(receipt)
+            return other.count(user=user), one.count(user=user)
+
+        one.add_many({"user": user, "text": "Likes tea."} for user in users)
+        for stored in range(1, 6):
+            deployment.workers.pause()
+            try:
+                receipts = [publisher.publish(MemoryEvent(user=user, text="Likes tea.")) for user in users]
+                list(pool.map(publisher.outcome, receipts))
+                assert other.count(user=users[0]) == stored, "a read without the call is stale"
+                reads = [pool.submit(wait_and_count, *pair) for pair in zip(users, receipts, strict=True)]
+                assert not wait(reads, timeout=0.2).done
+            finally:
+                deployment.workers.resume()
+            assert {read.result() for read in reads} == {(stored + 1, stored + 1)}
+
+
+@story
+async def test_tasks_publish_to_kafka_in_order_and_read_their_writes(deployment, tenant):
+    token = (await asyncio.to_thread(deployment.operate, "tokens", "create", "--tenant", tenant))["token"]
+    cluster = deployment.cluster
+    # Each event is accepted only directly after the one before it.
+    events = [MemoryEvent(user="ann", key="count", text=str(number), expected=number) for number in range(40)]
+
+    async with (
+        AsyncPublisher(cluster.servers, tenant=tenant, actor="agent/shop", topic_prefix=cluster.prefix) as publisher,
+        AsyncMemory(deployment.other.url, token=token) as memory,
+    ):
+        receipts = await asyncio.gather(*map(publisher.publish, events))
+        await asyncio.gather(*map(publisher.outcome, receipts))
+        await memory.wait_visible(*receipts)
+        assert [entry.text for entry in await memory.list(user="ann")] == [events[-1].text]
+
+
+def test_a_clients_publisher_has_the_rights_of_its_token_and_needs_no_wait(deployment, tenant):
+    token = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")["token"]
+
+    with Memory(deployment.one.url, token=lambda: token) as one, Memory(deployment.other.url, token=token) as other:
+        publisher = one.publisher()
+        own, foreign = [publisher.publish(MemoryEvent(user=user, text="Likes tea.")) for user in ("ann", "bob")]
+        publisher.outcome(own)
+        assert other.count() == 1
+        with pytest.raises(NotAllowed):
+            publisher.outcome(foreign)
+        with pytest.raises(Unavailable, match="1 command was not acknowledged"):
+            publisher.flush()
 
 
 def test_a_search_that_comes_before_the_model_waits_for_it(

@@ -118,7 +118,9 @@ def test_guarantee_3_a_key_used_twice_is_one_command(cluster: Cluster, deciding:
 
 def test_a_missing_topic_is_named_and_never_made(kafka: Kafka) -> None:
     """The error says how to make it; the cluster is as it was."""
-    with pytest.raises(TopicMissing, match=r"no topic nobody-made-this.memory.commands .* `mnemolog topics create`"):
+    with pytest.raises(
+        TopicMissing, match=r"topic nobody-made-this.memory.commands does not exist .* `mnemolog topics create`"
+    ):
         Publisher(kafka.servers, tenant="acme", actor="agent/x", topic_prefix="nobody-made-this.")
     consumer = KafkaConsumer(bootstrap_servers=kafka.servers, allow_auto_create_topics=False)
     assert not [topic for topic in consumer.topics() if topic.startswith("nobody-made-this")]
@@ -133,7 +135,7 @@ def test_publishing_works_without_access_to_the_outcome_topic(kafka: Kafka) -> N
     with Publisher(kafka.servers, tenant="acme", actor="agent/x", topic_prefix=prefix) as agent:
         receipt = agent.add_memory(agent="a", invoker="i", content="x")
         assert receipt.offset == 0
-        with pytest.raises(NotAllowed, match="cannot be seen"):
+        with pytest.raises(NotAllowed, match="does not exist, or this client may not read it"):
             agent.outcome(receipt)
 
 
@@ -226,7 +228,7 @@ def test_an_oversized_command_fails_without_blocking_the_next(kafka: Kafka) -> N
         with pytest.raises(TooLarge, match=r"max\.message\.bytes"):
             agent.add_memory(agent="a", invoker="i", content="x" * 5_000).placed()
         assert agent.add_memory(agent="a", invoker="i", content="x").offset == 0
-        with pytest.raises(NotPublished, match="1 commands"):
+        with pytest.raises(NotPublished, match="1 command was"):
             agent.flush()
 
 

@@ -1,4 +1,4 @@
-"""One script over HTTP and on Kafka gives the same facts, but for ids, secrets, times and `source`."""
+"""One script gives the same facts on a folder, over HTTP and on Kafka, but for ids, secrets, times and `source`."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.times import to_text
 from mnemolog.producers import Publisher, Receipt
 from mnemolog.server.data_folder import FolderFiles
 from tests.support.brokers import Kafka
@@ -69,7 +69,7 @@ class Script:
         written = done(agent.append_events(**inside, events=said, key="said"))
         done(agent.append_events(**inside, events=said, key="said"))
         assert isinstance(written.result, Accepted)
-        seen = to_text(written.result.facts[0].time)
+        seen = written.result.facts[0].time
         change = {"sequence_id": 0, "body": {"content": "tea"}, "created_at": seen}
         done(agent.update_events(**inside, changes=[change]))
         done(agent.update_events(**inside, changes=[change]))
@@ -119,6 +119,15 @@ def over_http(
         yield script, asyncio.run(_facts(FolderFiles(data)))
 
 
+@pytest.fixture
+def on_folder(tmp_path: Path) -> tuple[Script, list[FactRecord]]:
+    """Return the script after it has run through `Memory.publisher()`, and the folder's facts."""
+    with Memory(tmp_path / "folder", model="hashing") as memory:
+        script = Script(memory.publisher())
+        script.run()
+        return script, asyncio.run(_facts(FolderFiles(tmp_path / "folder")))
+
+
 async def _facts(folder: FolderFiles) -> list[FactRecord]:
     log = folder.log()
     try:
@@ -127,8 +136,8 @@ async def _facts(folder: FolderFiles) -> list[FactRecord]:
         await log.close()
 
 
-def test_one_script_gives_the_same_facts_over_http_and_on_kafka(
-    over_http: tuple[Script, list[FactRecord]], kafka: Kafka, tmp_path: Path
+def test_one_script_gives_the_same_facts_on_every_transport(
+    over_http: tuple[Script, list[FactRecord]], on_folder: tuple[Script, list[FactRecord]], kafka: Kafka, tmp_path: Path
 ) -> None:
     """Every header and every body, erasure included; and the same outcomes, refusals and repeats among them."""
     here, here_facts = over_http
@@ -145,3 +154,7 @@ def test_one_script_gives_the_same_facts_over_http_and_on_kafka(
     assert len(one) > 10
     for mine, theirs in zip(one, other, strict=True):
         assert mine == theirs
+
+    local, local_facts = on_folder
+    assert local.told == there.told
+    assert alike(local_facts, local.commands) == other

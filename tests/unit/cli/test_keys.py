@@ -154,7 +154,7 @@ def test_a_key_signs_for_its_own_tenant_alone(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "key.json"
     file.write_text(json.dumps(key(run, "other")))
     said = run("publish", str(file), "--tenant", "acme", "--signing", str(file), "--json")
-    assert "for nobody else" in said.err
+    assert "can only sign for" in said.err
 
 
 def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:

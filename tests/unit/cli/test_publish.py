@@ -162,7 +162,7 @@ def test_an_unreachable_server_fails_at_once(run: Run, tmp_path: Path) -> None:
     """A mistyped address, or a server that was not started: the run ends at once, and says what to look at."""
     said = run("publish", str(lines(tmp_path / "in.jsonl", memory())), "--to", "http://127.0.0.1:1")
     assert said.code == 1
-    assert "http://127.0.0.1:1 does not answer" in said.err
+    assert "cannot connect to http://127.0.0.1:1" in said.err
     assert "Check that the server is running" in said.err
 
 

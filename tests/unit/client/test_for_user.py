@@ -15,6 +15,7 @@ from mnemolog.client import (
     Invalid,
     Memory,
     MnemologError,
+    NotAllowed,
     UserMemory,
 )
 from tests.support.view_stories import (  # noqa: F401 -- pytest collects them here
@@ -47,7 +48,7 @@ from tests.support.view_stories import (  # noqa: F401 -- pytest collects them h
 
 pytestmark = pytest.mark.unit
 
-TESTED_ALONE = {"people", "retention", "close"}
+TESTED_ALONE = {"people", "retention", "close", "publisher", "wait_visible"}
 
 
 @pytest.fixture(scope="module")
@@ -72,6 +73,11 @@ def test_a_view_needs_a_name(memory, user):
     for client in (memory, memory.for_user("ann")):
         with pytest.raises(Invalid, match="user"):
             client.for_user(user)
+
+
+def test_a_view_has_no_publisher(memory):
+    with pytest.raises(NotAllowed, match="cannot publish"):
+        memory.for_user("ann").publisher()
 
 
 def test_a_view_ends_with_its_client(tmp_path):

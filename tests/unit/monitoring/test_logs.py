@@ -51,7 +51,7 @@ def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, li
     """It logs ten a second while Kafka is away; the error that ends them has the reason all the same."""
     done = subprocess.run([sys.executable, "-c", _KAFKA_IS_AWAY, level], capture_output=True, text=True, check=False)
     assert done.stderr.count("WARNING kafka.net.manager") == lines
-    assert "Unavailable: Kafka at kafka:9092 does not answer: the reason" in done.stderr
+    assert "Unavailable: cannot connect to Kafka at kafka:9092: the reason" in done.stderr
 
 
 @pytest.mark.parametrize(("terminal", "lines"), [(False, 3), (True, 1)])

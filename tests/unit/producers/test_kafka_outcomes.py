@@ -1,122 +1,204 @@
-"""Outcomes on Kafka, where a real one cannot be made to fail: between one answer and the next."""
+"""A publisher finds its outcomes among those of all others, cheaply, and whatever happens to the topic.
 
-from __future__ import annotations
+The consumer is a fake, which counts the records that it returns, and fails where a real broker cannot be made to.
+"""
 
 import time
-from collections.abc import Iterable
-from typing import Any, ClassVar
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from unittest.mock import DEFAULT, Mock
 
 import pytest
-from kafka import TopicPartition
 from kafka.errors import KafkaTimeoutError, LogTruncationError, OffsetOutOfRangeError
 
-from mnemolog.producers import Away, Placed, Receipt, kafka_outcomes
+from mnemolog.domain.codec import encode_outcome
+from mnemolog.domain.values.records import OutcomeRecord, Position
+from mnemolog.producers import Accepted, Outcome, Placed, Receipt, Unavailable, kafka_outcomes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
+PAGE = kafka_outcomes._PAGE_RECORDS
+MANY = 20 * PAGE
+HOUR_MS = 3_600_000
 
 
-class Leaving:
-    """A consumer that hears that retention has passed it, and then nothing more."""
+class FakeConsumer:
+    """Reads a topic of two partitions, whose clock advances by a millisecond with each record."""
 
-    DEFAULT_CONFIG: ClassVar[dict[str, Any]] = {}
+    def __init__(self):
+        self.records = ([], [])
+        self.now_ms = HOUR_MS
+        self.records_read = 0
+        self.error_beyond_end = OffsetOutOfRangeError()
+        self.active = set()
+        self._offsets = {}
+        self.assign = self.close = Mock()
 
-    def __init__(self, **_: Any) -> None:
-        pass
+    def append(self, record, partition=0):
+        self.now_ms += 1
+        records = self.records[partition]
+        key = record.key.encode()
+        records.append(SimpleNamespace(key=key, value=record.value, offset=len(records), timestamp=self.now_ms))
 
-    def partitions_for_topic(self, _: str) -> set[int]:
-        """Name one partition."""
-        return {0}
+    def append_others(self, count, partition=0):
+        for _ in range(count):
+            self.append(OutcomeRecord("another publisher's", b"{}"), partition)
 
-    def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return where they end."""
-        return dict.fromkeys(partitions, 7)
+    def partitions_for_topic(self, _topic):
+        return {0, 1}
 
-    def assign(self, _: object) -> None:
-        """Take them."""
+    def beginning_offsets(self, partitions):
+        return dict.fromkeys(partitions, 0)
 
-    def seek(self, *_: object) -> None:
-        """Stand there."""
+    def end_offsets(self, partitions, _timeout_ms=None):
+        return {partition: len(self.records[partition.partition]) for partition in partitions}
 
-    def poll(self, **_: object) -> None:
-        """Find that this place is gone."""
-        raise OffsetOutOfRangeError
+    def offsets_for_times(self, times, _timeout_ms):
+        ((partition, time_ms),) = times.items()
+        later = (record for record in self.records[partition.partition] if record.timestamp >= time_ms)
+        return {partition: next(later, None)}
 
-    def beginning_offsets(self, _: object) -> None:
-        """Get no answer."""
-        raise KafkaTimeoutError
+    def seek(self, partition, offset):
+        self._offsets[partition] = offset
 
+    def pause(self, *partitions):
+        self.active -= set(partitions)
 
-class Taken:
-    """The answer to a command that is in the log."""
+    def resume(self, *partitions):
+        self.active |= set(partitions)
 
-    def placed(self) -> Placed:
-        """Say where."""
-        return Placed("id", "t", 0, 3, 7)
-
-    def settled(self, seconds: float) -> bool:
-        """Say yes."""
-        del seconds
-        return True
-
-
-def test_losing_kafka_while_reading_outcomes_raises_away(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whichever question it leaves without an answer, the error is the publisher's, and says what to do."""
-    monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Leaving)
-    outcomes = kafka_outcomes.KafkaOutcomes("here:9092", "", {})
-    assert outcomes.partitions_of("memory.commands") == 1
-    with pytest.raises(Away, match=r"outcomes cannot be read from Kafka at here:9092: .*Call `outcomes` again"):
-        outcomes.listen([Receipt("id", Taken())], time.monotonic() + 5)
-
-
-class Shortened(Leaving):
-    """A consumer of a topic that has lost its newest records, or does not answer at first."""
-
-    silent = False
-    stands: ClassVar[list[int]] = []
-
-    def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Say where they end; the first time not, if it is silent."""
-        if self.silent:
-            self.silent = False
-            raise KafkaTimeoutError
-        return super().end_offsets(partitions)
-
-    def offsets_for_times(self, times: dict[TopicPartition, int]) -> dict[TopicPartition, None]:
-        """Find nothing that is so new."""
-        return dict.fromkeys(times)
-
-    def seek(self, _: TopicPartition, offset: int) -> None:
-        """Note where it stands."""
-        self.stands.append(offset)
-
-    def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:  # type: ignore[override]
-        """Return where they begin."""
-        return dict.fromkeys(partitions, 2)
-
-    def poll(self, **_: object) -> dict[TopicPartition, list[object]]:  # type: ignore[override]
-        """Fail until it has been sent to another place: the client forgets the error, not the place."""
-        if self.stands[-1] == 7:
-            raise LogTruncationError({TopicPartition("memory.outcomes", 0): None})
+    def poll(self, timeout_ms, max_records):
+        for partition in self.active:
+            records, offset = self.records[partition.partition], self._offsets[partition]
+            if offset > len(records):
+                raise self.error_beyond_end
+            if page := records[offset : offset + max_records]:
+                self._offsets[partition] += len(page)
+                self.records_read += len(page)
+                return {partition: page}
+        time.sleep(timeout_ms / 1_000)  # as a real poll without records does
         return {}
 
 
-def test_a_topic_that_has_lost_its_end_is_read_from_its_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
-    """To ask again would never help else: the place where it stood is gone for good."""
-    monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Shortened)
-    monkeypatch.setattr(Shortened, "stands", [])
-    outcomes = kafka_outcomes.KafkaOutcomes("here:9092", "", {})
-    outcomes.partitions_of("memory.commands")
-    outcomes.listen([Receipt("id", Taken())], time.monotonic() + 0.3)
-    assert Shortened.stands == [7, 2]
+class Agent:
+    """Stands for a publisher and its sequencer."""
+
+    def __init__(self, topic):
+        self._topic = topic
+        self._sent = 0
+        self.outcomes = kafka_outcomes.KafkaOutcomes("kafka:9092", "", {})
+        assert self.outcomes.partitions_of("memory.commands") == 2
+
+    def publish(self, *, partition=0, skew_ms=0, decided=True):
+        """Return a command's receipt. Its broker's clock is `skew_ms` ahead of that of the outcomes."""
+        self._sent += 1
+        self._topic.now_ms += 1
+        placed = Placed(f"command-{self._sent}", "memory.commands", partition, self._sent, slot=partition)
+        sent_ms = self._topic.now_ms + skew_ms
+        answer = SimpleNamespace(placed=lambda: placed, settled=lambda _: True, timestamp_ms=sent_ms)
+        receipt = Receipt(placed.command, answer)
+        self.outcomes.expected.add(receipt)
+        if decided:
+            outcome = Outcome(receipt.id, Accepted(()), Position(0, self._sent + 1), Position(0, self._sent))
+            self._topic.append(encode_outcome(outcome), partition)
+        return receipt
+
+    def receive(self, *receipts):
+        """Wait for outcomes, which must come. Return the number of records that were read for them."""
+        before = self._topic.records_read
+        self.outcomes.listen(receipts, time.monotonic() + 30)
+        assert [receipt.outcome().command for receipt in receipts] == [receipt.id for receipt in receipts]
+        return self._topic.records_read - before
 
 
-def test_a_leaderless_outcome_partition_does_not_block_publishing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever asks for an outcome later stands where the topic was when the publisher was opened."""
-    monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Shortened)
-    monkeypatch.setattr(Shortened, "stands", [])
-    monkeypatch.setattr(Shortened, "silent", True)
-    outcomes = kafka_outcomes.KafkaOutcomes("here:9092", "", {})
-    assert outcomes.partitions_of("memory.commands") == 1
-    assert Shortened.stands == []
-    outcomes.listen([Receipt("id", Taken())], time.monotonic() + 0.3)
-    assert Shortened.stands == [7, 2]
+@pytest.fixture
+def topic(monkeypatch):
+    consumer = FakeConsumer()
+    monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Mock(return_value=consumer, DEFAULT_CONFIG={}))
+    return consumer
+
+
+def test_what_others_wrote_since_the_last_outcome_is_not_read(topic):
+    agent = Agent(topic)
+    agent.receive(agent.publish())
+    for partition in (0, 1):
+        topic.append_others(MANY, partition)
+
+    assert agent.receive(agent.publish()) == 1
+
+
+def test_an_old_receipt_does_not_slow_a_new_one_and_is_still_answered(topic):
+    agent = Agent(topic)
+    old = agent.publish()
+    topic.append_others(MANY)
+
+    assert agent.receive(agent.publish()) == 1
+    assert agent.receive(old) == PAGE
+
+
+def test_one_call_skips_what_lies_between_its_receipts(topic):
+    agent = Agent(topic)
+    old = agent.publish()
+    topic.append_others(MANY)
+
+    assert agent.receive(agent.publish(), old) == PAGE + 1
+
+
+def test_a_backlog_is_read_once_and_after_one_lookup(topic):
+    agent = Agent(topic)
+    topic.offsets_for_times = Mock(wraps=topic.offsets_for_times)
+    receipts = [agent.publish() for _ in range(3 * PAGE)]
+
+    assert agent.receive(*receipts) == len(receipts)
+    assert topic.offsets_for_times.call_count == 1
+
+
+@pytest.mark.parametrize("skew_ms", [HOUR_MS, -HOUR_MS])
+def test_an_outcome_is_found_although_the_brokers_clocks_differ(topic, skew_ms):
+    agent = Agent(topic)
+    topic.append_others(PAGE)
+    receipt = agent.publish(skew_ms=skew_ms)
+    topic.append_others(PAGE)
+
+    agent.receive(receipt)
+
+
+def test_a_stalled_partition_delays_no_other_caller_and_closing_ends_its_wait(topic):
+    agent = Agent(topic)
+    with ThreadPoolExecutor() as pool:
+        stalled = pool.submit(agent.receive, agent.publish(decided=False))
+        until(lambda: topic.active)
+        agent.receive(agent.publish(partition=1))
+
+        agent.outcomes.close()
+        with pytest.raises(Unavailable, match="has been closed"):
+            stalled.result()
+
+
+@pytest.mark.parametrize("error", [OffsetOutOfRangeError(), LogTruncationError({})])
+def test_an_outcome_is_found_after_the_topic_has_lost_its_records(topic, error):
+    """Its offset is then lower than the end that the publisher saw when it was opened."""
+    topic.append_others(PAGE)
+    agent = Agent(topic)
+    topic.records[0].clear()
+    topic.error_beyond_end = error
+
+    assert agent.receive(agent.publish()) == 1
+
+
+def test_a_partition_without_a_leader_fails_neither_opening_nor_waiting(topic):
+    at_opening, at_first_lookup = KafkaTimeoutError(), KafkaTimeoutError()
+    topic.append_others(PAGE)
+    topic.end_offsets = Mock(wraps=topic.end_offsets, side_effect=[at_opening, at_first_lookup, DEFAULT])
+    agent = Agent(topic)
+
+    assert agent.receive(agent.publish()) == 1
+
+
+def test_losing_kafka_while_recovering_raises_unavailable_with_advice(topic):
+    agent = Agent(topic)
+    topic.poll = Mock(side_effect=OffsetOutOfRangeError)
+    topic.beginning_offsets = Mock(side_effect=KafkaTimeoutError)
+
+    with pytest.raises(Unavailable, match=r"cannot read outcomes from Kafka at kafka:9092: .*Call `outcomes` again"):
+        agent.receive(agent.publish())

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool
 
+from mnemolog import TurnEvent
 from mnemolog.client.importer import import_items, read_exports
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
@@ -44,6 +45,20 @@ def logged(story):
         chat = story.chat("home")
         chat.add("user", thing.text, idempotency_key=f"question {thing.label}")
         chat.add_many([{"role": "assistant", "text": thing.answer}], idempotency_key=f"answer {thing.label}")
+
+    story.create(thing, request)
+    story.expect.has(thing.fact, _SAID)
+
+
+def published(story):
+    """Publish a whole turn as one event."""
+    thing = story.add_thing(chat="home")
+    messages = [{"role": "user", "text": thing.text}, {"role": "assistant", "text": thing.answer}]
+
+    def request():
+        event = TurnEvent(**story.name_owner(thing), conversation="home", messages=messages)
+        with story.memory.publisher() as publisher:
+            publisher.outcome(publisher.publish(event, key=f"{story.user} {thing.label}"))
 
     story.create(thing, request)
     story.expect.has(thing.fact, _SAID)

@@ -1,0 +1,140 @@
+"""The transport of `Memory.publisher()`: batches of events, sent like any other request of that client.
+
+1. So the client's credential, tenant and certificates apply, and an outcome comes only when reads include its write.
+2. All publishers of a client share one queue and one thread, which makes a publisher cheap.
+3. The queue is flushed when the client is closed, or else when the program exits.
+"""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import threading
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from weakref import WeakSet
+
+from mnemolog.api import PUBLISH
+from mnemolog.client.requests import ClientRequest
+from mnemolog.client.transport import Transport
+from mnemolog.domain.values import errors
+from mnemolog.producers.errors import CLOSED, Invalid, NotPublished, Unavailable
+from mnemolog.producers.forking import PerProcess
+from mnemolog.producers.over_http import BatchSender
+from mnemolog.producers.prepared_commands import PreparedCommand
+from mnemolog.producers.receipt import Receipt
+from mnemolog.producers.results import report_lost
+from mnemolog.producers.server_connection import RequestRefused, parse_response
+
+_log = logging.getLogger("mnemolog")
+
+
+@dataclass(frozen=True, slots=True)
+class _PublishRequest(ClientRequest[Any]):
+    """A request whose body is encoded already: a CloudEvent, or an array of them."""
+
+    events: bytes = b""
+
+    @property
+    def content(self) -> bytes:
+        return self.events
+
+    @property
+    def encoded_arguments(self) -> bytes:
+        return self.events
+
+
+class _ClientConnection:
+    """Implements the `Connection` of a `BatchSender` with a client's transport."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    def post(self, body: bytes, kind: str, *, wait: int, user: bool) -> Any:
+        """Send events; return the JSON of the response. Raises RequestRefused, or Unavailable if a retry may help."""
+        del user  # A client has only one credential.
+        headers = {"content-type": kind, "prefer": f"wait={wait}"}
+        request = _PublishRequest("POST", "/commands", dict, operation=PUBLISH, extra_headers=headers, events=body)
+        try:
+            answer = self._transport.send(request)
+        except errors.MemoryClosed as error:
+            raise RequestRefused(Unavailable(str(error))) from error
+        except errors.Invalid as error:
+            raise RequestRefused(Invalid(str(error))) from error
+        except errors.MnemologError as error:
+            raise Unavailable(str(error)) from error
+        except Exception as error:  # for example, of the function that returns the token
+            raise Unavailable(repr(error)) from error
+        return parse_response(answer.server, answer.status, answer.body)
+
+    def close(self) -> None:
+        """Do nothing, because the transport is the client's."""
+
+
+class Outbox:
+    """The events that a client's publishers have queued, and the failures that no `flush` has reported yet."""
+
+    def __init__(self, transport: Transport, retry_seconds: float) -> None:
+        """Start the thread that sends. `retry_seconds` is the timeout for retrying a request."""
+        self.sender = PerProcess(partial(BatchSender, _ClientConnection(transport), retry_seconds=retry_seconds))
+        self._lock = threading.Lock()
+        self._lost: list[Receipt] = []
+        atexit.register(self._close_at_exit)
+
+    def flush(self, receipts: WeakSet[Receipt]) -> list[Receipt]:
+        """Wait for all that is queued; return the failures among these receipts."""
+        with self._lock:
+            lost = [*self._lost, *self.sender.flush()]
+            self._lost = [receipt for receipt in lost if receipt not in receipts]
+        return [receipt for receipt in lost if receipt in receipts]
+
+    def close(self) -> None:
+        """Send all that is queued, and stop the thread. Raises NotPublished for the unreported failures."""
+        atexit.unregister(self._close_at_exit)
+        self.sender.close()
+        with self._lock:
+            lost = [*self._lost, *self.sender.flush()]
+            self._lost = []
+        report_lost(lost)
+
+    def _close_at_exit(self) -> None:
+        try:
+            self.close()
+        except NotPublished as error:
+            _log.warning("at exit, %s", error)
+
+
+class Channel:
+    """Implements the publishers' `Transport`: one publisher's share of an outbox."""
+
+    def __init__(self, outbox: Outbox) -> None:
+        self._outbox = outbox
+        self._receipts: WeakSet[Receipt] = WeakSet()
+        self._closed = False
+
+    def can_buffer(self, prepared: PreparedCommand, /) -> bool:
+        """Return whether `send` would return without waiting."""
+        return self._outbox.sender.can_buffer(prepared)
+
+    def send(self, prepared: PreparedCommand, /) -> Receipt:
+        """Queue a command. Raises Unavailable if the publisher or its client is closed."""
+        if self._closed:
+            raise Unavailable(CLOSED)
+        receipt = self._outbox.sender.send(prepared)
+        self._receipts.add(receipt)
+        return receipt
+
+    def flush(self) -> Sequence[Receipt]:
+        """Wait for the queued commands; return those of this publisher that have failed."""
+        return self._outbox.flush(self._receipts)
+
+    def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
+        """Wait until these receipts have outcomes, or until the deadline."""
+        self._outbox.sender.listen(receipts, deadline)
+
+    def close(self) -> None:
+        """Flush, and take no more commands. The client and its other publishers stay open."""
+        self._closed = True
+        self._outbox.flush(WeakSet())

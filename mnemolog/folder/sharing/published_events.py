@@ -1,0 +1,34 @@
+"""A holder's answer to the events of `Memory.publisher()`. Request and reply are those of `POST /commands`."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from mnemolog.api import PUBLISH
+from mnemolog.domain.erasure.hold import DELETES, Deletes
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.folder.sharing.protocol import HolderReply
+from mnemolog.service.context import Context
+from mnemolog.service.publishing import format_receipt, parse_events
+from mnemolog.service.rpc import explain_error
+from mnemolog.service.services import Services
+
+_OUTCOME_WAIT_SECONDS = 120.0
+"""Longer than on a server, where a proxy may end the request. A missing outcome makes the publisher send again."""
+
+
+async def answer_publish(services: Services, ctx: Context, body: bytes) -> HolderReply:
+    """Publish a CloudEvent or an array of them, and reply with their outcomes. Errors are returned as replies."""
+    ctx.request_bytes = len(body)
+    batch = body.startswith(b"[")
+    try:
+        events = parse_events(body, batch=batch)
+        published = await services.publishing.publish(ctx, events, batch=batch, wait_seconds=_OUTCOME_WAIT_SECONDS)
+    except Exception as error:  # noqa: BLE001 -- the caller gets an answer in any case
+        problem = explain_error(error, PUBLISH).to_problem()
+        return HolderReply(problem["status"], canonical_json.dumps(problem))
+
+    receipts = [format_receipt(event, *command) for event, command in zip(events, published, strict=True)]
+    reply = canonical_json.dumps({"items": receipts} if batch else receipts[0])
+    erased = any(DELETES[type(envelope.command)] is Deletes.ITS_TARGET for envelope, _ in published)
+    return HolderReply(HTTPStatus.OK, reply, erased=erased)

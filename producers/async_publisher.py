@@ -1,0 +1,200 @@
+"""`AsyncPublisher`: publishing for asyncio, over the transports of `Publisher`.
+
+1. Whatever may block runs on one thread, in the order of the calls: connecting, sending, flushing and closing.
+2. Usually a send only fills a buffer. If that thread is idle, such a send runs on the loop, which saves two switches.
+3. Outcomes are awaited on other threads, so that a late outcome delays no send.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.schema import Command, Json
+from mnemolog.producers.connecting import Options, open_transport
+from mnemolog.producers.errors import CLOSED, Unavailable
+from mnemolog.producers.events import MemoryEvent, TurnEvent
+from mnemolog.producers.prepared_commands import prepare_event
+from mnemolog.producers.receipt import Receipt
+from mnemolog.producers.results import collect_outcomes, report_lost
+from mnemolog.producers.transport import Transport, can_buffer
+
+if TYPE_CHECKING:
+    from mnemolog.producers.signing import Signer
+
+_T = TypeVar("_T")
+_MAX_RECEIPTS_ON_LOOP = 1_000
+_LISTENER_THREADS = 8
+_LISTEN_SECONDS = 2.0
+"""How long a thread listens for one caller at a time. A thread cannot be cancelled, and other callers may be queued."""
+
+
+class AsyncPublisher:
+    """A `Publisher` for asyncio. Tasks may share it, and events are sent in the order in which their calls start.
+
+    No method blocks the event loop. A receipt's `offset` and its other properties wait for the log, so read them after
+    `flush` or `outcome`. A cancelled `publish` may still have sent its event; retry it with the same key.
+    """
+
+    def __init__(  # noqa: PLR0913 -- where, as whom, how
+        self,
+        server: str | Transport,
+        *,
+        tenant: str = "",
+        actor: str = "",
+        token: str = "",
+        client_id: str = "",
+        client_secret: str = "",
+        topic_prefix: str = "",
+        signing: str | Path | Signer | None = None,
+        inbox: bool = False,
+        **kafka: Any,
+    ) -> None:
+        """Take the arguments of `Publisher`. Its errors are raised on connecting: by `async with` or the first call."""
+        options = Options(tenant, actor, token, client_id, client_secret, topic_prefix, signing, inbox, kafka)
+        self._open_transport = partial(open_transport, server, options)
+        self._transport = None if isinstance(server, str) else self._open_transport()
+        self._inbox = inbox
+        self._closed = False
+        self._reset()
+
+    async def __aenter__(self) -> Self:
+        self._check_open()
+        await self._submit(self._connect_once)
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if not self._closed:
+            self._closed = True
+            self._closing = self._enqueue(self._close_transport)
+            self._sender.shutdown(wait=False)
+        await self._wait_closed()
+        if kind is None:
+            self._report_lost()
+
+    async def publish(
+        self,
+        command: TurnEvent | MemoryEvent | Command | str,
+        data: Json | None = None,
+        *,
+        key: str = "",
+        trace: str = "",
+    ) -> Receipt:
+        """Publish an event or a command, as `Publisher.publish` does. Waits while too many are in transit."""
+        self._check_open()
+        prepared = prepare_event(command, data, key, trace)
+        if self._jobs or self._transport is None or not can_buffer(self._transport, prepared):
+            return await self._submit(lambda: self._connect_once().send(prepared))
+
+        receipt = self._transport.send(prepared)
+        await asyncio.sleep(0)  # Otherwise a loop of calls would starve the other tasks.
+        return receipt
+
+    async def flush(self) -> None:
+        """Wait until the commands of all earlier calls have been stored in the log. Raises NotPublished."""
+        if self._closed:
+            await self._wait_closed()
+        else:
+            await self._submit(self._flush_transport)
+        self._report_lost()
+
+    async def close(self) -> None:
+        """Flush, then close all connections."""
+        await self.__aexit__(None)
+
+    async def outcome(self, receipt: Receipt, timeout: float = 30.0) -> Outcome:  # noqa: ASYNC109 -- as in `Publisher`
+        """Return the outcome of a command, as `Publisher.outcome` does. Raises Timeout after `timeout` seconds."""
+        (outcome,) = await self.outcomes([receipt], timeout)
+        return outcome
+
+    async def outcomes(self, receipts: Sequence[Receipt], timeout: float = 30.0) -> list[Outcome]:  # noqa: ASYNC109 -- as in `Publisher`
+        """Return the outcomes of several commands in their order, as `Publisher.outcomes` does. Raises Timeout."""
+        self._reset_after_fork()
+        deadline = time.monotonic() + timeout
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while not await _scan(_are_answered, receipts):
+                    self._check_open()
+                    transport = self._transport or await self._submit(self._connect_once)
+                    await asyncio.wrap_future(self._listeners.submit(_listen_briefly, transport, receipts, deadline))
+        return await _scan(partial(collect_outcomes, timeout=timeout, inbox=self._inbox), receipts)
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise Unavailable(CLOSED)
+
+    async def _wait_closed(self) -> None:
+        """Wait for the closing, which goes on if the caller is cancelled."""
+        if self._closing is not None:
+            await asyncio.shield(asyncio.wrap_future(self._closing))
+
+    def _report_lost(self) -> None:
+        lost = self._lost[:]
+        del self._lost[: len(lost)]  # The sender's thread may be adding more.
+        report_lost(lost)
+
+    async def _submit(self, job: Callable[[], _T]) -> _T:
+        return await asyncio.wrap_future(self._enqueue(job))
+
+    def _enqueue(self, job: Callable[[], _T]) -> Future[_T]:
+        """Queue a job for the sender's thread. Until it is done, no send may overtake it on the loop."""
+        self._reset_after_fork()
+        future = self._sender.submit(job)
+        self._jobs.add(future)
+        future.add_done_callback(self._jobs.discard)
+        return future
+
+    def _reset(self) -> None:
+        self._pid = os.getpid()
+        self._sender = ThreadPoolExecutor(1, "mnemolog-sender")
+        self._listeners = ThreadPoolExecutor(_LISTENER_THREADS, "mnemolog-outcomes")
+        self._jobs: set[Future[Any]] = set()
+        self._closing: Future[None] | None = None
+        self._lost: list[Receipt] = []
+
+    def _reset_after_fork(self) -> None:
+        if self._pid != os.getpid():
+            self._reset()
+
+    # ---- on the sender's thread --------------------------------------------------------------------------------------
+
+    def _connect_once(self) -> Transport:
+        if self._transport is None:
+            self._transport = self._open_transport()
+        return self._transport
+
+    def _flush_transport(self) -> None:
+        """Flush, and save the failed receipts. If the caller is cancelled, the next `flush` reports them."""
+        if self._transport is not None:
+            self._lost.extend(self._transport.flush())
+
+    def _close_transport(self) -> None:
+        try:
+            self._flush_transport()
+        finally:
+            self._listeners.shutdown(wait=False)
+            if self._transport is not None:
+                self._transport.close()
+
+
+async def _scan(function: Callable[[Sequence[Receipt]], _T], receipts: Sequence[Receipt]) -> _T:
+    """Call a function that looks at each receipt. For many receipts, that is too slow for the event loop."""
+    if len(receipts) > _MAX_RECEIPTS_ON_LOOP:
+        return await asyncio.to_thread(function, receipts)
+    return function(receipts)
+
+
+def _are_answered(receipts: Sequence[Receipt]) -> bool:
+    return all(receipt.outcome() is not None for receipt in receipts)
+
+
+def _listen_briefly(transport: Transport, receipts: Sequence[Receipt], deadline: float) -> None:
+    transport.listen(receipts, min(deadline, time.monotonic() + _LISTEN_SECONDS))

@@ -1,0 +1,39 @@
+"""Turn receipts into what `flush` and `outcomes` return or raise, for both publishers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.producers.errors import NotPublished, PublishError, Timeout
+from mnemolog.producers.receipt import Receipt
+
+_TIMEOUT_ADVICE = "check that the server responds and that a sequencer is running"
+_INBOX_TIMEOUT_ADVICE = (
+    "check that a router and a sequencer are running, and that the store is not full. If the tenant requires"
+    " signatures, the router has rejected the command: see `mnemolog topics dead-letters`"
+)
+
+
+def report_lost(lost: Sequence[Receipt]) -> None:
+    """Raise NotPublished if there are failed commands, with the reason of the first."""
+    if not lost:
+        return
+    message = "1 command was not acknowledged" if len(lost) == 1 else f"{len(lost)} commands were not acknowledged"
+    try:
+        lost[0].placed()
+    except PublishError as error:
+        message += f": {error}"
+    raise NotPublished(message, lost)
+
+
+def collect_outcomes(receipts: Sequence[Receipt], timeout: float, *, inbox: bool) -> list[Outcome]:
+    """Return the outcomes of receipts that have been waited for. Raises Timeout if one is missing."""
+    known = {receipt: outcome for receipt in receipts if (outcome := receipt.outcome()) is not None}
+    missing = sum(receipt not in known for receipt in receipts)
+    if missing:
+        subject = "the outcome" if len(receipts) == 1 else f"{missing} of {len(receipts)} outcomes"
+        advice = _INBOX_TIMEOUT_ADVICE if inbox else _TIMEOUT_ADVICE
+        message = f"{subject} did not arrive within {timeout:g} s; try again, and {advice}"
+        raise Timeout(message, known)
+    return [known[receipt] for receipt in receipts]

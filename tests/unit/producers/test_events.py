@@ -1,0 +1,102 @@
+"""A typed event gives the same command as its dict, and both take the times that a Python program has."""
+
+import json
+from datetime import date, datetime
+from pathlib import Path
+
+import pydantic
+import pytest
+
+from mnemolog import MemoryEvent, Publisher, TurnEvent
+from mnemolog.producers import Invalid
+from tests.support.publishing import FakeTransport
+
+pytestmark = pytest.mark.unit
+SCHEMAS = Path(__file__).parents[3] / "docs/schemas/events"
+NOON = datetime.fromisoformat("2025-05-04T14:00+02:00")
+SECONDS = int(NOON.timestamp())
+REPLY = pydantic.create_model("Reply", role=str, content=str)(role="assistant", content="Hello.")
+MEMORY = {"user": 42, "text": "Likes tea.", "key": "drink", "expected": 0}
+TURN = {"user": "ann", "conversation": "shop", "messages": [{"role": "user", "text": "Hi", "created": NOON}, REPLY]}
+EVENTS = [(MemoryEvent, "memories.add.v1", MEMORY | {"created": NOON}), (TurnEvent, "conversations.add.v1", TURN)]
+
+
+def prepare(*arguments):
+    """Return what `publish` hands to its transport."""
+    transport = FakeTransport()
+    Publisher(transport).publish(*arguments)
+    return transport.commands[0]
+
+
+@pytest.mark.parametrize(("model", "event_type", "data"), EVENTS)
+def test_a_model_its_dict_and_its_json_give_the_same_command(model, event_type, data):
+    as_json = model(**data).model_dump_json()
+
+    assert prepare(model(**data)) == prepare(event_type, data)
+    assert prepare(model.model_validate_json(as_json)) == prepare(event_type, data)
+    assert prepare(event_type, json.loads(as_json)) == prepare(event_type, data)
+
+
+@pytest.mark.parametrize(("model", "event_type"), [event[:2] for event in EVENTS])
+def test_a_model_has_the_fields_of_the_published_schema(model, event_type):
+    schema = json.loads((SCHEMAS / f"{event_type}.json").read_text("utf-8"))
+    name = schema["properties"]["data"]["$ref"].removeprefix("#/$defs/")
+
+    assert model.model_json_schema()["properties"] == schema["$defs"][name]["properties"]
+
+
+@pytest.mark.parametrize(
+    "time",
+    [NOON, NOON.astimezone().replace(tzinfo=None), NOON.isoformat(), SECONDS * 1_000_000],
+    ids=["aware", "naive and local", "text", "of an outcome"],
+)
+def test_every_time_field_takes_every_form_of_a_time(time):
+    transport = FakeTransport()
+    publisher = Publisher(transport)
+    owner = {"agent": "shop", "invoker": "ann"}
+    session = {"user": "ann", "space_id": "space", "session_id": "session"}
+    messages = [{"role": role, "text": "Hello", "created": time} for role in ("user", "assistant")]
+
+    publisher.publish(MemoryEvent(**MEMORY, created=time, expires=time))
+    publisher.publish(TurnEvent(user="ann", conversation="shop", messages=messages))
+    publisher.publish("memory.add-memory.v1", {"target": owner, "parts": [{"content": "Tea", "created": time}]})
+    publisher.add_memory(**owner, content="Tea", created=time)
+    publisher.add_message(**owner, group="shop", role="USER", content="Hello", created=time)
+    publisher.update_events(**session, changes=[{"sequence_id": 0, "type": "edited", "created_at": time}])
+    publisher.complete_extraction(**session, through=time)
+
+    *additions, update, extraction = transport.commands
+    texts = [part["created"] for addition in additions for part in addition.parts]
+    texts += [additions[0].parts[0]["expires"], update.parts[0]["created_at"], extraction.target["through"]]
+    assert set(map(datetime.fromisoformat, texts)) == {NOON}
+
+
+def test_a_memory_expires_at_the_end_of_a_date():
+    assert MemoryEvent(**MEMORY, expires=date(2030, 1, 2)).expires == "2030-01-02T23:59:59.999999Z"
+
+
+@pytest.mark.parametrize("number", [SECONDS, SECONDS * 1_000, SECONDS * 10**9, True], ids=["s", "ms", "ns", "bool"])
+def test_a_number_in_another_unit_is_rejected_instead_of_being_stored_as_1970(number):
+    with pytest.raises(Invalid, match="created"):
+        prepare("memories.add.v1", MEMORY | {"created": number})
+
+
+def test_a_number_in_the_metadata_is_never_taken_for_a_time():
+    metadata = {"created": SECONDS * 1_000_000}
+
+    assert prepare(MemoryEvent(**MEMORY, metadata=metadata)).parts[0]["metadata"] == metadata
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ([MEMORY], "expected a TurnEvent, .* got dict"),
+        ([MemoryEvent(**MEMORY), MEMORY], "already has its data"),
+        ([MemoryEvent(user="ann", text="Tea", expected=1)], "expected: .*key"),
+        ([MemoryEvent(**MEMORY).model_copy(update={"text": ""})], "at least 1 character"),
+        ([TurnEvent(user="ann", conversation="shop", messages=[{"text": "Hi"}])], r"messages\.0: .*role"),
+    ],
+)
+def test_guarantee_10_a_wrong_event_raises_invalid(arguments, message):
+    with pytest.raises(Invalid, match=message):
+        prepare(*arguments)
