@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from mnemolog.domain.codec import trace_of
+from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import (
     FoundMemory,
     IndexProgress,
@@ -19,6 +20,7 @@ from mnemolog.domain.ports.search import (
     PastMoment,
     SearchAnswer,
     SearchQuestion,
+    Secrets,
 )
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
@@ -162,6 +164,10 @@ class WatchedSearch:
         """Search memories and messages, and measure the time."""
         with self._time_search():
             return await self._search.find_both(scope, question)
+
+    async def find_secrets(self, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
+        """Return which messages give a secret. This is no search, so it is not timed."""
+        return await self._search.find_secrets(scope, messages)
 
     async def advance_index(self, scope: Scope) -> IndexProgress:
         """Wait for the index, which is not measured."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import cast
 
 from mnemolog.domain.ports.queries import MessageRow
@@ -46,6 +46,12 @@ class HitReader:
     def expect(self, places: Sequence[int]) -> None:
         """Read these messages along with the next ones that are needed, which saves a round trip."""
         self._expected = places
+
+    async def adopt(self, rows: Mapping[int, MessageRow]) -> None:
+        """Take the rows that a caller has just read, by position, instead of reading them again."""
+        self._rows |= await process_rows(
+            rows.values(), lambda: {place: _prepare_hit(cast("Row", row), self._where) for place, row in rows.items()}
+        )
 
     async def read(self, places: Sequence[int]) -> Rows:
         """Return the rows of these messages, and None for any others that have turned out to be withdrawn."""

@@ -36,6 +36,7 @@ class Frames(NamedTuple):
     numbers: list[str]
     secret: list[str]
     harmless: list[str]
+    typed: list[str]
     asides: list[str]
 
     def fill(self, frame: str, random: Random) -> str:
@@ -77,6 +78,7 @@ def fill_frames() -> dict[str, str]:
                 sentences = [sentence, *random.sample(language.asides, aside_count)]
                 random.shuffle(sentences)
                 messages[" ".join(sentences)] = sentence if frame in language.secret else ""
+        messages |= {language.fill(frame, random): "" for frame in language.typed}
     return messages
 
 

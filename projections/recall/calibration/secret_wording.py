@@ -41,7 +41,7 @@ def fit_wording() -> dict[str, float]:
     others = list(compress(examples.texts, ~examples.mark("secrets")))
     for language in read_frames():
         secrets += language.secret
-        others += [*language.harmless, *language.asides, *language.words]
+        others += [*language.harmless, *language.typed, *language.asides, *language.words]
 
     in_secrets, in_others = (Counter(chain(*map(_collect_features, texts))) for texts in (secrets, others))
     share = in_secrets.total() / (in_secrets.total() + in_others.total())

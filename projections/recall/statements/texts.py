@@ -6,24 +6,22 @@ import math
 import re
 from functools import cache
 
-import numpy as np
-
 from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.masking.password_names import IS_WORDS, NAMES
 from mnemolog.projections.recall.calibration.secret_wording import score_wording
 from mnemolog.projections.recall.languages import LANGUAGES
-from mnemolog.projections.recall.message_table import Mask, MessageTable
+from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.passages import add_last_question, split_sentences_keeping_dates
+from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import Phrases, has_question, is_small_talk, split_words
-from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import Codes, terms
 
 UNCUT_CHARACTERS = 200
 SHORT_CHARACTERS = 100
 """A longer text has more to say than its secret."""
 _PART_CHARACTERS, _READ_CHARACTERS = 400, 2_000
-_QUESTION_CHARACTERS = 100
+_QUESTION_CHARACTERS, _JUDGED_CHARACTERS = 100, 20_000
 _CUT = "… "
 _FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
 _ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUAGES if language.about_own_fact))
@@ -46,8 +44,6 @@ _NUMBER_WORD = "|".join(
 _SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b", re.IGNORECASE)
 _CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
 """What may be a short code, but may as well be a price or the name of a product."""
-_LOG_ENTRIES, _VARIED_LOG_ENTRIES = 5, 12
-_LOG_WORDS, _LOG_WORD_SHARE, _LOG_LENGTH_SLACK = 2, 0.65, 0.25
 
 
 def cut_statement(text: str) -> str:
@@ -77,25 +73,17 @@ def cut_statement(text: str) -> str:
 def cut_question(text: str) -> str:
     """Return the last question of an assistant's message; nothing if it may repeat a secret."""
     question = add_last_question("", text).strip()
-    return "" if may_give_secret(question, 0.0) else question
-
-
-def may_give_secret(text: str, secrecy: float) -> bool:
-    """Tell whether a text may give a password, a code, or the number of a card, an account or an identity.
-
-    `secrecy` is the value of the model's probe. Doubt counts as yes, because a question for the text still finds it.
-    """
-    return rate_secrecy(text, secrecy) >= WEIGHTS.secret
+    return "" if rate_secrecy(question, 0.0) >= WEIGHTS.stray_secret else question
 
 
 def rate_secrecy(text: str, secrecy: float) -> float:
     """Add a text's wording to the value of the model's probe. Return infinity if a name or a form gives it away."""
-    text = text[:_READ_CHARACTERS]
+    text = keep_ends(text, _JUDGED_CHARACTERS)
     has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
     if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
         return math.inf
 
-    wording = score_wording(text)
+    wording = score_wording(keep_ends(text, _READ_CHARACTERS))
     if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:
         secrecy += WEIGHTS.buried_secret
     return secrecy + WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
@@ -112,28 +100,9 @@ def asks_for_secret(message: str, *, gets_fact: bool) -> bool:
     return score_wording(question) >= WEIGHTS.suspect_wording
 
 
-def mark_first_person(table: MessageTable, among: Mask) -> Mask:
+def mark_first_person(table: MessageTable, places: Places) -> Mask:
     """Return which of some messages have a word such as "I" or "our"."""
-    return among & (table.texts.count_terms(_code_first_person(), start=int(among.argmax())) > 0)
-
-
-def mark_log(table: MessageTable, text: str) -> Mask:
-    """Return the entries of the log that a text belongs to, if any: many texts of one form, in which a value varies."""
-    all_words = split_words(text[:_READ_CHARACTERS])
-    words = {word for word in all_words if word.isalpha() and not is_stop_word(word)}
-    has_number = not all(map(str.isalpha, all_words))
-    shared = table.texts.count_terms(terms(list(words), asked=True, whole=True))
-
-    length = len(text.encode())
-    alike: Mask = ~table.by_assistant & (np.abs(table.length - length) <= _LOG_LENGTH_SLACK * length)
-    alike &= shared >= max(math.ceil(_LOG_WORD_SHARE * len(words)), _LOG_WORDS)
-    same: Mask = alike & (shared >= len(words))
-    alike_count, same_count = (np.count_nonzero(mask & ~table.is_repeat) for mask in (alike, same))
-
-    # If neither a number nor a word varies, the person has only repeated a fact.
-    if alike_count >= _VARIED_LOG_ENTRIES and (has_number or 2 * same_count < alike_count):
-        return alike
-    return same if has_number and same_count >= _LOG_ENTRIES else np.zeros_like(same)
+    return table.texts.count_terms(_code_first_person(), start=int(places.min()))[places] > 0
 
 
 @cache

@@ -99,7 +99,7 @@ def _read_evidence(story):
 
 
 READERS = {
-    "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!")),
+    "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!", statements=False)),
     "list": Reader(View.LIST, lambda story: story.me.list()),
     "search": Reader(View.LIST, _search_memories, agrees_with="list"),
     "MCP list": Reader(View.HITS, lambda story: adapters.call_mcp(story, "list_memories"), agrees_with="MCP search"),
@@ -113,6 +113,7 @@ READERS = {
     "public context": Reader(View.PUBLIC, _recall_public, after=["confided", "marked"]),
     "whole context": Reader(View.PAST, _recall_all),
     "statements": Reader(View.CONTEXT, _recall_unasked, is_partial=True),
+    "greeting": Reader(View.CONTEXT, lambda story: _recall(story, "hi"), is_partial=True),
     "home": Reader(View.PROMPT, _read_home),
     "session": Reader(View.PROMPT, _read_session, after=["paid in session"]),
     "thread": Reader(View.PROMPT, lambda story: adapters.run_langchain(story, "Hello!"), after=["paid in langchain"]),

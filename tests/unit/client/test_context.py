@@ -8,6 +8,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid
+from mnemolog.client.recall import get_context
 from mnemolog.runtime.cli import main
 
 pytestmark = pytest.mark.unit
@@ -36,15 +37,19 @@ def list_texts(context):
     return [item.text for item in context.items]
 
 
-def test_small_talk_gets_pinned_memories_unless_it_continues_a_request(memory, user):
+def test_small_talk_gets_memories_and_has_matches_only_if_it_continues_a_request(memory, user):
     memory.add("Allergic to peanuts.", user=user, pinned=True)
     memory.add("Likes lemon cake.", user=user)
     talk = memory.conversation("today", user=user)
-    assert list_texts(memory.context("hi", user=user)) == list_texts(talk.context("yes")) == ["Allergic to peanuts."]
+
+    def match(turn, **options):
+        return list_texts(memory.send(get_context(turn, user=user, conversation="today", statements=False, **options)))
+
+    assert list_texts(memory.context("hi", user=user)) == ["Allergic to peanuts.", "Likes lemon cake."]
+    assert match("hi") == match("yes") == ["Allergic to peanuts."]
     talk.add_many([{"role": "user", "text": "Which cake shall I bake?"}, {"role": "assistant", "text": "A recipe?"}])
-    assert list_texts(talk.context("yes please")) == ["Allergic to peanuts.", "Likes lemon cake."]
-    assert len(talk.context("good morning").items) == 2
-    assert len(talk.context("good morning", now=datetime.now(UTC) + timedelta(hours=4)).items) == 1
+    assert match("yes please") == match("good morning") == ["Allergic to peanuts.", "Likes lemon cake."]
+    assert match("good morning", now=datetime.now(UTC) + timedelta(hours=4)) == ["Allergic to peanuts."]
     assert len(memory.context("hi", user=user, threshold=0).items) == 4
     assert memory.context("hi", user=user, budget=20).pinned_omitted == 1
 

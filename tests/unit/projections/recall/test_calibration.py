@@ -81,7 +81,7 @@ def test_another_model_finds_statements_and_the_newest_entry_of_a_log(narrow_mod
         assert entries[-1] in history.find("What is my weight?", for_prompt=True, limit=4)
         question = MessageQuestion("Give me a recipe for tonight", for_prompt=True, statements=10)
         hits = runner.run(history.search.find_messages(ANN, question)).hits
-        assert [hit.message["content"] for hit in hits if hit.is_statement] == ["I'm vegan."]
+        assert [hit.message["content"] for hit in hits if hit.source == "statement"] == ["I'm vegan."]
 
 
 def test_a_calibration_is_cached_until_its_file_is_damaged_or_its_model_replaced(tmp_path):

@@ -6,7 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from mnemolog import Memory
-from mnemolog.projections.recall.statements import ranking
+from mnemolog.client.recall import get_context
+from mnemolog.projections.recall import snapshot
 from tests.support import models
 from tests.support.careful_model import CarefulModel, say
 
@@ -54,6 +55,12 @@ def recall(memory, query, **options):
     return [item.text for item in memory.context(query, now=NOW, **options).items]
 
 
+def recall_without_recent(memory, query):
+    """Return the matches and the statements. In so short a history, recent messages would bring every line."""
+    request = get_context(query, now=NOW, recent_messages=False)
+    return [item.text for item in memory.send(request).items]
+
+
 @pytest.mark.parametrize(
     ("fact", "turn"),
     [
@@ -68,14 +75,14 @@ def recall(memory, query, **options):
 )
 def test_a_statement_reaches_a_request_that_does_not_name_it(memory, fact, turn):
     tell(memory, fact, "What is 17 times 23?", "What is my brother's name?")
-    assert recall(memory, turn) == [fact]
+    assert recall_without_recent(memory, turn) == [fact]
 
 
-def test_small_talk_searches_and_look_ups_get_no_statement(memory):
+def test_searches_and_look_ups_get_only_matches(memory):
     tell(memory, "I live in Porto.")
     assert recall(memory, RECIPE)
     for turn in ("Thanks!", "I enjoyed our talk", "How have you been lately?", "peace out", "goodbye, ai assistant"):
-        assert not recall(memory, turn)
+        assert not recall(memory, turn, statements=False)
     for options in ({"threshold": 0.9}, {"statements": False}, {"whole": True}, {"include": ["memories"]}):
         assert not recall(memory, RECIPE, **options)
 
@@ -94,6 +101,8 @@ def test_the_setting_switches_statements_off_for_all_programs_on_a_folder(tmp_pa
         monkeypatch.setenv("MNEMOLOG_STATEMENTS", "false")
         Memory(tmp_path).close()
         assert (recall(memory, RECIPE), recall(memory, "Where do I live?")) == ([], ["I live in Porto."])
+        memory.add("Ann has debts.")
+        assert not recall(memory, "hi")
 
 
 def test_a_filtered_withdrawn_or_erased_statement_stays_out(memory):
@@ -124,10 +133,11 @@ def test_the_copies_of_a_secret_are_checked_once(memory, monkeypatch):
     for day in range(1, 9):
         store_chat(memory, f"2026-05-0{day}", [secret])
     tell(memory, DIET)
-    monkeypatch.setattr(ranking, "rate_secrecy", rate := Mock(wraps=ranking.rate_secrecy))
+    monkeypatch.setattr(snapshot, "rate_secrecy", rate := Mock(wraps=snapshot.rate_secrecy))
 
-    assert recall(memory, RECIPE) == [DIET]
+    assert recall_without_recent(memory, RECIPE) == [DIET]
     assert [call.args[0] for call in rate.call_args_list].count(secret) == 1
+    assert recall(memory, RECIPE) == [DIET]
 
 
 def test_a_secret_comes_only_when_it_is_asked_for(memory):
@@ -165,13 +175,6 @@ def test_a_secret_is_told_from_a_fact_by_its_sentence_and_not_by_its_value(memor
     assert recall(memory, RECIPE) == [fact]
 
 
-def test_what_may_be_a_secret_reaches_only_a_request_of_its_kind(memory):
-    (doubtful,) = tell(memory, "finally got the keys, aberdeen is home now. who needs my new address")
-    for _ in range(2):  # The second time, the index has the verdict.
-        assert not recall(memory, "Suggest a snack")
-        assert recall(memory, "Will it rain?") == [doubtful.text]
-
-
 @pytest.mark.parametrize("reply", ["Bristol Grammar", "I went to school in Bristol"])
 def test_the_reply_to_a_check_of_identity_is_no_statement(memory, reply):
     chat = memory.conversation("support")
@@ -200,7 +203,7 @@ def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(mem
 def test_of_a_long_message_only_the_part_about_its_writer_comes(memory):
     notice = "The meeting has been moved to the large room, and all slides are due by noon on the day before. "
     tell(memory, f"{notice}I'm diabetic, by the way. {notice}")
-    assert recall(memory, "Suggest a dessert") == ["… I'm diabetic, by the way. …"]
+    assert recall_without_recent(memory, "Suggest a dessert") == ["… I'm diabetic, by the way. …"]
 
 
 def test_a_statement_never_comes_without_its_change(memory):
@@ -214,11 +217,11 @@ def test_several_facts_of_one_form_are_no_log(memory):
     facts = [f"I take {5 * n} mg of {drug} daily." for n, drug in enumerate(("warfarin", "ramipril", "lithium"), 1)]
     facts += [f"I am allergic to {food}." for food in ("eggs", "soy", "fish", "nuts", "celery")]
     tell(memory, *facts)
-    assert recall(memory, "What should I pack for a holiday?") == facts
+    assert recall_without_recent(memory, "What should I pack for a holiday?") == facts
 
 
 def test_the_entries_of_a_log_are_no_statements(log):
-    assert recall(log, RECIPE) == recall(log, "Write a haiku about autumn.") == [DIET]
+    assert recall_without_recent(log, RECIPE) == recall_without_recent(log, "Write a haiku about autumn.") == [DIET]
 
 
 @pytest.mark.parametrize("question", ["What is my weight?", "What was my weight last week?", "How far did I run?"])

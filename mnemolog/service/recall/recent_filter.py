@@ -1,0 +1,186 @@
+"""Drop the recent messages that could bring hidden text back. They come unasked, so a doubt is enough.
+
+1. A chat in which a recent message fails the context's filter gives no recent messages.
+2. Nor does anything that was said before the latest request to forget that was carried out.
+3. An answer stays out if one of its sources is kept out of prompts: a secret, or a text that is deleted, undone,
+   filtered or forgotten, or whose memory was removed. Its sources are its chat, what it was given, and the sources of
+   any given answer whose words it has taken over.
+4. A text that is only guessed to be a secret, or that an edit has replaced, hides only the answers with its words.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from functools import cache
+
+from mnemolog.domain.aggregates.undo import is_abandonment
+from mnemolog.domain.bookkeeping import is_note
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, is_current
+from mnemolog.domain.ports.search import RankedMessage
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.projections.owner_paging import gather
+from mnemolog.service.models import parse_metadata
+from mnemolog.service.ports import Ports
+from mnemolog.service.recall.changes import find_words
+from mnemolog.service.recall.outdated import Outdated, find_corrections
+from mnemolog.service.recall.source_filter import SourceFilter
+
+_NEWEST_MESSAGES = 60
+_CHAT_MESSAGES = 200
+"""A longer chat is not checked, so its answers stay out."""
+_MOST_HOPS = 3
+"""How far a word is followed from answer to answer."""
+_END_OF_TIME = 1 << 62
+
+
+class RecentFilter:
+    """Checks the recent messages that one agent offers to one context."""
+
+    def __init__(self, ports: Ports, scope: Scope, where: Condition | None) -> None:
+        self._ports = ports
+        self._scope = scope
+        self._where = where
+        self._messages: dict[str, MessageRow] = {}
+        self._memories: dict[str, MemoryRow] = {}
+        self._find_words = cache(find_words)
+
+    async def select(self, hits: Sequence[RankedMessage]) -> list[RankedMessage]:
+        """Return the hits that may be shown."""
+        rows = [hit.message for hit in hits]
+        newest = await self._ports.provenance.find_before(*self._scope, _END_OF_TIME, _NEWEST_MESSAGES)
+        self._messages = {row["id"]: row for row in newest}
+        sources = await self._read_sources([row for row in rows if row["role"] == "ASSISTANT"])
+        self._messages = {row["id"]: row for row in rows} | self._messages
+
+        learned = [row for row in self._messages.values() if "piece" in row and row["role"] == "USER"]
+        outdated = await find_corrections(self._ports, self._scope.tenant, learned, self._memories.values())
+        filtered_ids = await self._find_filtered()
+        clean_ids = await self._find_clean_answers(rows, sources, filtered_ids | outdated.retracted | outdated.closed)
+
+        filtered_chats = {row["group"] for row in (*newest, *rows) if row["id"] in filtered_ids}
+        forgotten_until = _date_forgetting(learned, outdated)
+        shown_ids = {
+            row["id"]
+            for row in rows
+            if row["group"] not in filtered_chats
+            and row.get("said", row["created"]) > forgotten_until
+            and (row["role"] != "ASSISTANT" or row["id"] in clean_ids)
+        }
+        return [hit for hit in hits if shown_ids.issuperset([hit.message["id"], *hit.only_with])]
+
+    async def _read_sources(self, answers: Sequence[MessageRow]) -> dict[str, set[str]]:
+        """Load the sources of some answers, and return their ids by answer. One whose chat has a gap is left out."""
+        names = list({row["group"] for row in answers})
+        chats = dict(zip(names, await gather(map(self._read_chat, names)), strict=True))
+        answers = [row for row in answers if _is_complete(chats[row["group"]])]
+
+        sources = {row["id"]: {other["id"] for other in chats[row["group"]]} | _list_given(row) for row in answers}
+        await self._load(set().union(*sources.values()))
+        for _ in range(_MOST_HOPS):
+            added: set[str] = set()
+            for answer in answers:
+                further = self._trace_words(answer, sources[answer["id"]]) - sources[answer["id"]]
+                sources[answer["id"]] |= further
+                added |= further
+            if not added:
+                break
+            await self._load(added)
+        return sources
+
+    async def _read_chat(self, name: str) -> Sequence[MessageRow]:
+        """Return a chat's messages. Those of a short, recent chat are loaded already."""
+        loaded = [row for row in self._messages.values() if row["group"] == name]
+        if _is_complete(loaded):
+            return loaded
+
+        tenant, agent, user = self._scope
+        rows = await self._ports.queries.latest_messages(tenant, Filter(agent, user, name), _CHAT_MESSAGES)
+        self._messages.update((row["id"], row) for row in rows)
+        return rows
+
+    def _trace_words(self, answer: MessageRow, source_ids: Iterable[str]) -> set[str]:
+        """Return what was given to the other answers from which one may have a word that its user has not said."""
+        sources = [self._messages[identifier] for identifier in source_ids if identifier in self._messages]
+        asked = [row for row in sources if row["role"] == "USER" and row["group"] == answer["group"]]
+        words = self._find_words(answer["content"]).difference(*(self._find_words(row["content"]) for row in asked))
+        relays = [row for row in sources if _list_given(row) and words & self._find_words(row["content"])]
+        return set().union(*map(_list_given, relays))
+
+    async def _load(self, ids: set[str]) -> None:
+        """Load the user's messages and memories with these ids. An answer may name any id, also another user's."""
+        tenant, _, user = self._scope
+        provenance = self._ports.provenance
+
+        async def read(wanted: Collection[str]) -> None:
+            messages = await provenance.read_messages(tenant, wanted)
+            self._messages.update((row["id"], row) for row in messages if row["invoker"] == user)
+            memories = await provenance.read_memories(tenant, set(wanted) - self._messages.keys())
+            self._memories.update((row["id"], row) for row in memories if row["invoker"] in {user, SHARED})
+
+        if missing := ids - self._messages.keys() - self._memories.keys():
+            await self._ports.sharing.read_sources(read, missing, list(self._messages)[:1])
+
+    async def _find_filtered(self) -> set[str]:
+        """Return the ids of the loaded texts that fail the filter, or are copies of one that does."""
+        if self._where is None:
+            return set()
+        messages = [row for row in self._messages.values() if not is_note(row)]
+        rows: list[MessageRow | MemoryRow] = [*messages, *self._memories.values()]
+        failing = {row["id"] for row in rows if not self._where.holds(parse_metadata(row["metadata"]))}
+        source_filter = SourceFilter(self._ports, self._scope.tenant, self._where)
+        return failing | await source_filter.find_barred(self._memories.values(), messages)
+
+    async def _find_clean_answers(
+        self, rows: Sequence[MessageRow], sources: dict[str, set[str]], hidden_ids: set[str]
+    ) -> set[str]:
+        """Return the ids of the answers that have no source which is kept out."""
+        if not sources:
+            return set()
+        source_ids = set[str]().union(*sources.values())
+        messages = [row for row in self._messages.values() if row["id"] in source_ids]
+        secrets = await self._ports.search.find_secrets(self._scope, messages)
+
+        withdrawn = {row["id"]: row.get("undo", "") for row in messages if row.get("withdrawn")}
+        replaced_ids = {identifier for identifier, undo in withdrawn.items() if is_abandonment(undo)}
+        allowed_ids = self._list_current() - hidden_ids - secrets.sure - (withdrawn.keys() - replaced_ids)
+        doubtful_ids = secrets.guessed | replaced_ids
+
+        clean_ids = set()
+        for row in rows:
+            own_sources = sources.get(row["id"])
+            if own_sources and own_sources <= allowed_ids and not self._shares_word(row, own_sources & doubtful_ids):
+                clean_ids.add(row["id"])
+        return clean_ids
+
+    def _list_current(self) -> set[str]:
+        """Return the ids of the loaded messages, and of the loaded memories that are not retired."""
+        now = self._ports.clock()
+        return self._messages.keys() | {row["id"] for row in self._memories.values() if is_current(row, now)}
+
+    def _shares_word(self, answer: MessageRow, message_ids: Iterable[str]) -> bool:
+        words = self._find_words(answer["content"])
+        return any(words & self._find_words(self._messages[identifier]["content"]) for identifier in message_ids)
+
+
+def _list_given(row: MessageRow) -> set[str]:
+    """Return the ids of what the writer of a message was given, and of the question that it answers."""
+    ids = {source["id"] for source in row.get("given", ())}
+    return ids | {row["question"]} if "question" in row else ids
+
+
+def _is_complete(chat: Sequence[MessageRow]) -> bool:
+    """Tell whether these are a chat's messages from its first on, with none deleted but by a regeneration."""
+    numbers = {row["id"]: row["number"] for row in chat}
+    explained = set(numbers.values())
+    for row in chat:
+        if row.get("regenerated") and row.get("question") in numbers:
+            explained.update(range(numbers[row["question"]], row["number"]))
+    return len(explained) > max(explained, default=0)
+
+
+def _date_forgetting(messages: Sequence[MessageRow], outdated: Outdated) -> int:
+    """Return the timestamp of the latest request to forget among a user's messages. It is retracted with its target."""
+    times = [row.get("said", row["created"]) for row in messages if row["id"] in outdated.retracted]
+    return max(times, default=-_END_OF_TIME)
