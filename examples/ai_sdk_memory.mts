@@ -7,6 +7,7 @@
 // 1. The model gets the chat from mnemolog, and not from `messages`, so nothing undone or erased returns.
 // 2. Recalled text goes to the model only. What the SDK returns for you to save has a note in its place.
 // 3. A call is stored before it runs. It does not run if its reply is cut or withdrawn, or if it has a result.
+// 4. Of two requests at once, as after a double click on a question or an approval, only one runs a tool.
 import {
   jsonSchema,
   type JSONSchema7,
@@ -42,7 +43,7 @@ export interface TurnOptions {
   filters?: Record<string, unknown>;
 }
 
-/** The turn has no answer that may be shown. `reason` is "cut", "refused", "failed" or "withdrawn". */
+/** The turn has no answer that may be shown. `reason` is "cut", "refused", "failed", "withdrawn" or "overtaken". */
 export class NoAnswer extends Error {
   readonly reason: string;
 
@@ -75,6 +76,7 @@ export async function withMemory<Tools extends ToolSet = {}>(options: TurnOption
 
 interface Message {
   id: string;
+  number: number;
   text: string;
   withdrawn: boolean;
   calls?: { id: string }[];
@@ -92,6 +94,8 @@ interface TurnState extends Sources {
   answer: Message | null;
   replaces: string[] | null;
   calls: { id: string }[];
+  states: Record<string, string>;
+  seen: number[];
   tools: [{ description: string; input_schema: JSONSchema7 }];
 }
 
@@ -104,7 +108,10 @@ class Turn {
   /** The text that each look-up has found, by call id. Some models use an id again in a later reply. */
   readonly found = new Map<string, string[]>();
   readonly #options: TurnOptions & { key: string };
-  #lastLookUp: Promise<unknown> = Promise.resolve();
+  /** Why this request must not go on. The SDK would hand an error within a tool to the model. */
+  failure?: unknown;
+  readonly #attemptId = crypto.randomUUID();
+  #lastWrite: Promise<unknown> = Promise.resolve();
 
   private constructor(options: TurnOptions) {
     this.#options = { ...options, key: options.key ?? crypto.randomUUID() };
@@ -126,6 +133,7 @@ class Turn {
       ? await this.#send("POST", [regenerates, "regenerate"], prompt)
       : await this.#send("POST", [], { ...prompt, question, edits });
 
+    if (!this.state.seen) throw new Error("withMemory needs a server of mnemolog 0.8.0 or newer");
     if (this.state.question.withdrawn || this.state.answer?.withdrawn) throw new NoAnswer("withdrawn");
     this.openCalls = new Set(this.state.calls.map((call) => call.id));
   }
@@ -137,10 +145,8 @@ class Turn {
 
     // The SDK folds the provider's rarer reasons into these two.
     const finishReason = unified === "stop" || unified === "other" ? raw : unified;
-    const { question, given, texts, replaces } = this.state;
     const answer = { role: "assistant", content: content.filter((part) => part.type !== "file"), finishReason };
-    const body = { answer, given, texts, replaces: replaces ?? undefined };
-    const stored = await this.#send<Message>(replaces ? "PUT" : "POST", [question.id, "answer"], body);
+    const stored = await this.#sendReply(answer);
 
     const ending = stored.withdrawn ? "withdrawn" : stored.metadata?.["mnemolog.unfinished"];
     if (ending && ending !== "paused") throw new NoAnswer(ending);
@@ -148,27 +154,72 @@ class Turn {
     for (const call of calls) this.ownCalls.add(call.toolCallId);
   }
 
-  async storeResult(callId: string, result: unknown) {
-    const { question, texts } = this.state;
-    await this.#send("POST", [question.id, "results"], { results: { [callId]: result ?? null }, texts, whole: true });
-    this.openCalls.delete(callId);
+  /** Record that a call waits for its approval, so that later prompts say that it has not run. */
+  async wait(call: string) {
+    await this.#sendReply("[wait]", { event: "wait", call });
   }
 
-  /** Run a call of the search tool, and return the stored note. Each waits for the sources of the one before. */
+  /** Claim a call of an earlier request. Throws unless this request may run it. */
+  async start(call: string) {
+    if (Object.values(this.state.states).includes("resumed")) {
+      // Another request has claimed it, and is still running or has crashed.
+      await this.storeResult(call, GIVEN_UP);
+      throw new Error(GIVEN_UP);
+    }
+
+    try {
+      const note = await this.#sendReply("[start]", { event: "start", call });
+      if (note.withdrawn) throw new NoAnswer("withdrawn");
+    } catch (error) {
+      this.failure = error;
+      throw error;
+    }
+  }
+
+  storeResult(callId: string, result: unknown) {
+    return this.#enqueue(async () => {
+      const body = { results: { [callId]: result ?? null }, texts: this.state.texts, whole: true };
+      const { items } = await this.#send<{ items: Message[] }>("POST", [this.state.question.id, "results"], body);
+      this.state.seen.push(items[0].number);
+      this.openCalls.delete(callId);
+    });
+  }
+
+  /** Run a call of the search tool, and return the stored note. */
   lookUp(call: string, input: object) {
-    const note = this.#lastLookUp.then(async () => {
+    return this.#enqueue(async () => {
       type LookedUp = Sources & { context: { text: string }; result: Message };
       const { question, given, texts } = this.state;
       const body = { ...this.#options.filters, call, arguments: input, given, texts };
       const { context, result, ...sources } = await this.#send<LookedUp>("POST", [question.id, "look-ups"], body);
 
       this.state = { ...this.state, ...sources };
+      this.state.seen.push(result.number);
       this.found.set(call, [...(this.found.get(call) ?? []), context.text]);
       this.openCalls.delete(call);
       return result.text;
     });
-    this.#lastLookUp = note.catch(() => {}); // The SDK reports the error.
-    return note;
+  }
+
+  /** Store a reply, or a `note` in its place. mnemolog rejects it if another request is ahead. */
+  #sendReply(answer: unknown, note?: { event: "wait" | "start"; call: string }) {
+    return this.#enqueue(async () => {
+      const { question, given, texts, replaces, seen } = this.state;
+      const metadata = { "mnemolog.attempt": { id: this.#attemptId, seen, is_shown: true, ...note } };
+      const body = { answer, given, texts, metadata, replaces: replaces ?? undefined };
+      const stored = await this.#send<Message>(replaces ? "PUT" : "POST", [question.id, "answer"], body);
+
+      const letsToolsRun = note?.event === "start" || stored.calls?.length;
+      this.state.seen = letsToolsRun ? [stored.number] : [...seen, stored.number];
+      return stored;
+    });
+  }
+
+  /** The SDK runs tools in parallel, but each write must know of those before it. */
+  #enqueue<Result>(write: () => Promise<Result>) {
+    const result = this.#lastWrite.then(write);
+    this.#lastWrite = result.catch(() => {}); // The caller gets the error.
+    return result;
   }
 
   async #send<Result>(method: string, route: string[], body: object): Promise<Result> {
@@ -182,6 +233,7 @@ class Turn {
     };
 
     const response = await fetch(`${process.env.MNEMOLOG_URL}/${path}`, { method, headers, body: JSON.stringify(body) });
+    if (response.status === 409 && route.at(-1) === "answer") throw new NoAnswer("overtaken");
     if (!response.ok) throw new Error(`mnemolog returned ${response.status}: ${await response.text()}`);
     return (await response.json()) as Result;
   }
@@ -194,6 +246,7 @@ function createMiddleware(turn: Turn): LanguageModelMiddleware {
     specificationVersion: "v3",
 
     async transformParams({ params }) {
+      if (turn.failure) throw turn.failure;
       await storeOtherResults(turn, params.prompt);
       const isResumed = turn.state.calls.length > 0 && turn.ownCalls.size === 0;
       if (isResumed) await turn.load(); // The dialogue then has the results of approved calls.
@@ -269,21 +322,38 @@ async function storeOtherResults(turn: Turn, prompt: Prompt) {
 
 /** Let a tool run only for an open call, since the SDK runs an approved call as often as the approval is sent. */
 function guardTool(turn: Turn, own: Tool): Tool {
-  const { execute } = own;
+  const { execute, needsApproval } = own;
   if (!execute) return own;
+
+  type Options = Parameters<typeof execute>[1];
+  const run = (input: unknown, options: Options) => {
+    const running = execute.call(own, input, options);
+    if (own.toModelOutput || running?.[Symbol.asyncIterator]) return running; // Only the next prompt has its result.
+    return Promise.resolve(running).then(async (result) => {
+      // An error here would tell the model that the tool has failed. The next prompt stores the result, or throws.
+      await turn.storeResult(options.toolCallId, result).catch(console.error);
+      return result;
+    });
+  };
+
+  const resume = async (input: unknown, options: Options) => {
+    await turn.start(options.toolCallId);
+    let result = await run(input, options);
+    // The SDK takes no stream of progress from a promise, so only its last value counts.
+    if (result?.[Symbol.asyncIterator]) for await (const value of result) result = value;
+    return result;
+  };
 
   return {
     ...own,
+    async needsApproval(input, options) {
+      const mustWait = typeof needsApproval === "function" ? await needsApproval(input, options) : needsApproval;
+      if (mustWait && turn.ownCalls.has(options.toolCallId)) await turn.wait(options.toolCallId);
+      return Boolean(mustWait);
+    },
     execute(input, options) {
       if (!turn.openCalls.has(options.toolCallId)) throw new Error("Not run: this call has run, or was called off.");
-
-      const running = execute.call(own, input, options);
-      if (own.toModelOutput || running?.[Symbol.asyncIterator]) return running; // Only the next prompt has its result.
-      return Promise.resolve(running).then(async (result) => {
-        // An error here would tell the model that the tool has failed. The next prompt stores the result, or throws.
-        await turn.storeResult(options.toolCallId, result).catch(console.error);
-        return result;
-      });
+      return turn.ownCalls.has(options.toolCallId) ? run(input, options) : resume(input, options);
     },
   };
 }
@@ -333,6 +403,8 @@ function replayText(text: string) {
   return simulateReadableStream({ chunks });
 }
 
+/** mnemolog lets a real result replace exactly this text. */
+const GIVEN_UP = "outcome unknown: this call may have taken effect, so it is not run again. Tell the user.";
 const BROKEN = { unified: "error", raw: undefined } as const;
 const REPLAYED = {
   finishReason: { unified: "stop", raw: undefined },

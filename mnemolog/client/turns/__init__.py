@@ -3,6 +3,7 @@
 from mnemolog.client.turns.bound import AsyncTurn, Turn
 from mnemolog.client.turns.history import MOST_HELD, HeldState, append, order_messages, sync
 from mnemolog.client.turns.requests import MOST_RECENT, add_results, answer, begin, finish, look_up, regenerate
+from mnemolog.client.turns.shielding import ToolTasks
 from mnemolog.client.turns.state import Answer, BegunTurn, Content, ModelMessage
 
 __all__ = [
@@ -14,6 +15,7 @@ __all__ = [
     "Content",
     "HeldState",
     "ModelMessage",
+    "ToolTasks",
     "Turn",
     "add_results",
     "answer",

@@ -34,12 +34,10 @@ def unpack_value(value: Any) -> Any:
     return value
 
 
-def describe_value(value: object) -> str:
-    """Return the `str` of an object that has no values to read. In place of an address, say that nothing is known."""
+def describe_value(value: object) -> str | None:
+    """Return the `str` of an object that has no values to read, or None if that is only its address."""
     text = str(value)
-    if _ADDRESS.fullmatch(text):
-        return f"[the tool returned a {type(value).__name__} that cannot be written as JSON]"
-    return text
+    return None if _ADDRESS.fullmatch(text) else text
 
 
 def _unpack_container(value: Any) -> Any:

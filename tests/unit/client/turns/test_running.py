@@ -1,6 +1,5 @@
 """`turn.run` and `turn.stream` take a turn to its answer, and repeat no action. Each rule holds for both clients."""
 
-import asyncio
 import hashlib
 import json
 import pickle
@@ -8,80 +7,12 @@ from functools import partial, wraps
 
 import pytest
 
-from mnemolog import AsyncMemory, Memory
-from mnemolog.client import AsyncTurn, Invalid, NoAnswer, Waiting
+from mnemolog.client import Invalid, NoAnswer, Waiting
 from mnemolog.domain.look_ups import NOT_STORED
+from tests.support.desk import Crash, Desk, call
 from tests.support.turns import list_standing
 
 pytestmark = pytest.mark.unit
-
-
-class Crash(BaseException):
-    """Ends an attempt as a kill or a cancellation does."""
-
-
-class Desk:
-    """One user's chat with a scripted model, through either client."""
-
-    def __init__(self, memory, async_memory, user):
-        self.own = memory.for_user(user)
-        self.talk = self.own.conversation("shop")
-        self._async_talk = async_memory and async_memory.for_user(user).conversation("shop")
-        self.prompts, self.shown, self.paid = [], [], []
-
-    def begin(self):
-        return self.bind(self.talk.begin_turn("Refund order 7.", idempotency_key="1"))
-
-    def bind(self, turn):
-        return AsyncTurn(turn, self._async_talk) if self._async_talk else turn
-
-    def run(self, replies, tools=None, turn=None, **options):
-        turn, replies = turn or self.begin(), iter(replies)
-
-        def ask_model(asked):
-            self.prompts.append(json.dumps(asked.messages))
-            return next(replies)
-
-        async def read_async(stream):
-            async for words in stream:
-                self.shown.append(words)
-
-        stream = turn.stream(ask_model, tools, **options)
-        if self._async_talk:
-            asyncio.run(read_async(stream))
-        else:
-            self.shown.extend(stream)
-        return turn.answer
-
-    def pay(self, order):
-        self.paid.append(order)
-        return "Paid."
-
-    def list_results(self):
-        return [message.text for message in self.talk.messages() if message.role == "tool"]
-
-
-@pytest.fixture(scope="module")
-def clients(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("running") / "memory"
-    with Memory(folder, model="hashing") as memory:
-        async_memory = AsyncMemory(folder, model="hashing")
-        yield memory, async_memory
-        asyncio.run(async_memory.close())
-
-
-@pytest.fixture(params=["sync", "async"])
-def desk(request, clients, tenant):
-    return Desk(clients[0], clients[1] if request.param == "async" else None, tenant)
-
-
-def call(*names, arguments='{"order": 7}', reason="tool_calls", prefix="a"):
-    calls = [
-        {"id": f"{prefix}{place}", "type": "function", "function": {"name": name, "arguments": arguments}}
-        for place, name in enumerate(names)
-    ]
-    message = {"role": "assistant", "content": None, "tool_calls": calls}
-    return {"choices": [{"message": message, "finish_reason": reason}]}
 
 
 def test_a_call_is_stored_before_it_runs_and_a_finished_turn_asks_nobody(desk):

@@ -1,0 +1,40 @@
+"""Let a tool finish and store its result after its run was cancelled, as when the user closes the tab."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Coroutine
+from functools import partial
+from typing import Any
+
+_log = logging.getLogger("mnemolog.client.turns")
+
+
+class ToolTasks:
+    """The listed tools that are running for one client. The event loop holds only weak references to its tasks."""
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    async def shield(self, call: Coroutine[Any, Any, Any], tool_name: str) -> Any:
+        """Await a call. A cancellation ends the waiting at once, but not the call."""
+        task = asyncio.create_task(call)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            task.add_done_callback(partial(_log_failure, tool_name))
+            raise
+
+    async def wait(self) -> None:
+        """Wait for the tools of the current event loop, which still need the client to store their results."""
+        tasks = [task for task in self._tasks.copy() if task.get_loop() is asyncio.get_running_loop()]
+        if tasks and asyncio.current_task() not in tasks:
+            await asyncio.wait(tasks)
+
+
+def _log_failure(tool_name: str, task: asyncio.Task[Any]) -> None:
+    if not task.cancelled() and (error := task.exception()):
+        _log.error("cannot store the result of the tool %s, whose run was cancelled", tool_name, exc_info=error)

@@ -1,0 +1,131 @@
+"""No failed reply erases an answer, and no good reply or result is lost."""
+
+import json
+
+import pydantic
+import pytest
+
+from mnemolog.client import NoAnswer
+from tests.support.desk import Desk, call
+
+pytestmark = pytest.mark.unit
+SILENCE = {"role": "assistant", "content": [], "stop_reason": "end_turn"}
+
+
+def chunk(words=None, **fields):
+    return {"choices": [{"index": 0, "delta": {"content": words}, **fields}]}
+
+
+def call_with_words(name):
+    reply = call(name)
+    reply["choices"][0]["message"]["content"] = "Try a curry."
+    return reply
+
+
+FAILED_STREAMS = {
+    "chat completions": [chunk("You could")],
+    "anthropic": [{"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": "You could"}}],
+    "responses": [{"type": "response.output_text.delta", "delta": "You could"}],
+    "ollama": [{"message": {"role": "assistant", "content": "You could"}, "done": False}],
+    "litellm": [
+        chunk("You could"),
+        chunk(finish_reason="stop", provider_specific_fields={"native_finish_reason": "MALFORMED_FUNCTION_CALL"}),
+    ],
+    "openrouter": [chunk("You could", finish_reason="stop", native_finish_reason="MALFORMED_FUNCTION_CALL")],
+}
+
+
+@pytest.mark.parametrize("form", FAILED_STREAMS)
+def test_a_stream_that_has_failed_or_gives_no_reason_erases_no_answer(clients, tenant, form):
+    desk = Desk(clients[0], None, tenant)
+    answer = desk.run([iter([chunk("Take the train.")])])
+    with pytest.raises(NoAnswer):
+        desk.run([iter(FAILED_STREAMS[form])], turn=desk.talk.regenerate(answer.id))
+    assert desk.begin().answer == answer
+
+
+def test_a_stream_of_plain_strings_needs_no_reason(desk):
+    turn = desk.talk.regenerate(desk.run(["Take the train."]).id)
+    assert desk.run([iter(["Take ", "the bus."])], turn=desk.bind(turn)).text == "Take the bus."
+
+
+def test_words_beside_a_call_without_a_result_are_the_answer_if_the_model_adds_none(desk):
+    answer = desk.run([call_with_words("remember"), SILENCE], {"remember": lambda **_order: None})
+    assert (answer.text, desk.shown) == ("Try a curry.", ["Try a curry."])
+
+
+def test_words_that_precede_a_result_are_no_answer(desk):
+    with pytest.raises(NoAnswer, match="no words"):
+        desk.run([call_with_words("pay"), SILENCE], [desk.pay])
+
+
+def test_two_messages_in_one_stream_are_not_glued_together(desk):
+    pieces = [(0, "Let me"), (0, " check."), (2, "It is"), (2, " in Os"), (2, "lo.")]
+    events = ({"type": "response.output_text.delta", "output_index": index, "delta": text} for index, text in pieces)
+    assert desk.run([events]).text == "".join(desk.shown) == "Let me check.\nIt is in Oslo."
+
+
+def test_mistrals_stream_is_followed_by_a_tool_message(desk):
+    delta = call("pay")["choices"][0]["message"]
+    desk.run([iter([{"data": chunk(delta=delta, finish_reason="tool_calls")}]), "Done."], [desk.pay])
+    assert json.loads(desk.prompts[1])[-1] == {"role": "tool", "tool_call_id": "a0", "content": "Paid."}
+
+
+def test_langchain_on_responses_gets_only_messages_with_roles(desk):
+    messages = pytest.importorskip("langchain_core.messages")
+    reply = messages.AIMessage(
+        [{"type": "function_call", "call_id": "c", "name": "pay", "arguments": '{"order": 7}'}],
+        tool_calls=[{"id": "c", "name": "pay", "args": {"order": 7}}],
+        response_metadata={"object": "response", "status": "completed"},
+    )
+    desk.run([reply, "Done."], [desk.pay])
+    assert "Paid." in str(messages.convert_to_messages(json.loads(desk.prompts[1])))
+
+
+def test_pydantics_own_types_are_written(desk):
+    class Parcel(pydantic.BaseModel):
+        link: pydantic.HttpUrl
+        pin: pydantic.SecretStr
+
+    parcel = Parcel(link="https://example.org/ZX81", pin="1234")
+    desk.run([call("track"), "Done."], {"track": lambda **_order: parcel})
+    assert desk.list_results() == ['{"link": "https://example.org/ZX81", "pin": "**********"}']
+
+
+class Mute:
+    def __str__(self):
+        raise RuntimeError
+
+
+class Invoice(pydantic.BaseModel):
+    code: str = "ZX81"
+
+    @pydantic.computed_field
+    def total(self) -> int:
+        raise RuntimeError
+
+
+def make_web():
+    """Return rows that all refer to each other. There are billions of paths through them."""
+    rows = [{"code": "ZX81"} for _ in range(15)]
+    for row in rows:
+        row["others"] = [*rows]
+    return rows
+
+
+UNWRITABLE = {
+    "an address": lambda: {"row": object(), "code": "ZX81"},
+    "a failing str": lambda: [Mute(), "ZX81"],
+    "a huge number": lambda: [10**5_000, "ZX81"],
+    "a failing field": Invoice,
+    "cycles": make_web,
+}
+
+
+@pytest.mark.parametrize("kind", UNWRITABLE)
+def test_a_value_that_cannot_be_written_costs_only_itself_and_is_logged(clients, tenant, caplog, kind):
+    desk = Desk(clients[0], None, tenant)
+    desk.run([call("track"), "Done."], {"track": lambda **_order: UNWRITABLE[kind]()})
+    assert "ZX81" in desk.list_results()[0]
+    assert "cannot be written as JSON" in desk.prompts[1]
+    assert "cannot be written as JSON" in caplog.text
