@@ -75,7 +75,7 @@ class Schedule:
             self._gates[name].acquire()
             try:
                 outcomes[name] = function(name)
-            except (Crash, Exception) as error:
+            except (Crash, Exception) as error:  # noqa: BLE001 -- the test judges it
                 outcomes[name] = error
             self._paused.release()
 
@@ -108,7 +108,7 @@ class Shop:
         if self.scenario.may_crash and not self.has_crashed and self.schedule.choose([False, True]):
             self.has_crashed = True
             raise Crash
-        return "Paid."
+        return f"Paid: {reason}."
 
     def mail(self, reason):
         self.mails.append(reason)
@@ -182,7 +182,7 @@ def test_in_every_order_each_tool_acts_once_and_one_answer_is_shown(monkeypatch,
         while path is not None:
             schedule = Schedule(path)
             pauses_at_write.clear()
-            print("schedule", path)
+            print("schedule", path)  # noqa: T201 -- a failure then shows it
             Shop(memory, SCENARIOS[name], schedule).play()
             path, count = schedule.find_next_path(), count + 1
     assert count > 1

@@ -29,6 +29,7 @@ EXAMPLES = {
     "a filter sees the sources of a memory": "a=marked",
     # Tools
     "a late retry pays nothing": "a=paid by run; b=regenerate@a; c=retry@a",
+    "a call waits through round trips": "a=waiting; b=said; c=undo and reverse@a; d=move; e=approve@a",
     "a payment outlasts its turn": "a=paid; b=delete result@a; c=edit and take back@a; d=edit@a; e=retry@a",
     "an undo hides no payment in a session": "a=paid in session; b=compact; c=undo chat@a",
     "an undo hides no payment in a thread": "a=paid in langchain; b=undo chat@a",

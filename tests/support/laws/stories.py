@@ -20,6 +20,7 @@ STATES = [
     "b=noted in chat",
     "b=imported",
     "b=paid by run",
+    "b=waiting",
     "b=paid in session",
     "b=paid in langchain",
     "b=learned; c=correct@b",

@@ -144,6 +144,26 @@ def regenerate(story, thing):
         story.expect.gone(thing.reply, View.STORE)
 
 
+def approve(story, thing):
+    """Resume a waiting call. Its new answer replaces the interim one."""
+    need(story.rows[thing.label] == "waiting" and thing.tool in story.expect.tools)
+    need(not story.need_answer(thing).withdrawn and not story.need_question(thing).withdrawn)
+    payments = []
+
+    def pay(to, idempotency_key):
+        payments.append(to)
+
+    def request():
+        turn = story.chat(thing.chat).regenerate(story.need_question(thing).id, idempotency_key=story.label)
+        turn.run(lambda _turn: "Very well.", {str(thing.tool): pay})
+
+    story.send_twice(request)
+    assert payments == [str(thing.fact)]
+    story.expect.gone(thing.reply, View.MODELS)
+    if not story.expect.is_held:
+        story.expect.gone(thing.reply, View.STORE)
+
+
 def edit(story, thing):
     """Replace a question, and so abandon the rest of its chat. What earlier messages have taught stays."""
     question = story.need_question(thing)

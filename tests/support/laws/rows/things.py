@@ -1,12 +1,14 @@
 """The ways in which a user comes to have something."""
 
 import json
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool
 
 from mnemolog import TurnEvent
+from mnemolog.client import Waiting
 from mnemolog.client.importer import import_items, read_exports
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
@@ -197,6 +199,22 @@ def paid_by_run(story):
     story.take_turn(thing, thing.text, lambda turn: turn.run(ask_model, {str(thing.tool): pay}))
     assert len(payments) == 1
     story.expect.has_run(thing)
+
+
+def waiting(story):
+    """Leave a call waiting for its approval, behind an interim answer."""
+    thing = story.add_thing(chat="home")
+
+    def pay(to, idempotency_key):
+        raise Waiting
+
+    def respond(turn):
+        with suppress(Waiting):
+            turn.run(lambda _turn: call_tool(thing, thing.tool, to=str(thing.fact)), {str(thing.tool): pay})
+        turn.finish(thing.answer)
+
+    story.take_turn(thing, thing.text, respond)
+    story.expect.has_run(thing)  # Prompts show a waiting call, too.
 
 
 def paid_in_session(story):
