@@ -58,16 +58,16 @@ def read_result(result: Item) -> str:
 
 
 def read_failure(result: Item) -> Failure | None:
-    """Return the failure that a result, or the metadata of its message, is marked with."""
+    """Return the failure that a result, or the metadata of its message, reports."""
     if calls.is_denied(result):
         return "denied"
     if result.get("is_error") or result.get("isError"):
         return "failed"
 
-    marks = [result.get(name) for name in (FAILURE, "status", "state", "type")]
+    labels = [result.get(name) for name in (FAILURE, "status", "state", "type")]
     if "toolCallId" in result and isinstance(result.get("output"), Mapping):
-        marks.append(result["output"].get("type"))
-    return next((_FAILURES[mark] for mark in marks if isinstance(mark, str) and mark in _FAILURES), None)
+        labels.append(result["output"].get("type"))
+    return next((_FAILURES[label] for label in labels if isinstance(label, str) and label in _FAILURES), None)
 
 
 def find_failures(results: Mapping[str, object]) -> dict[str, Failure]:

@@ -10,6 +10,7 @@ from mnemolog.domain.model_apis.events import is_boundary, open_event, read_even
 from mnemolog.domain.model_apis.replies import is_chunk
 
 _TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
+"""Such as `tool_calls`, `server_tool_use` or `web_search_call`."""
 _REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)

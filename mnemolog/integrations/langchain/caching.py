@@ -12,7 +12,7 @@ from typing import Any
 from langchain.agents.middleware.types import ModelRequest
 from langchain_core.messages import AnyMessage, BaseMessage
 
-from mnemolog.domain.model_apis.caching import mark_for_openai
+from mnemolog.domain.model_apis.caching import add_openai_breakpoints
 
 _MARK = "cache_control"
 _ROLES = {"human": "user", "ai": "assistant", "tool": "tool"}
@@ -58,7 +58,7 @@ def mark_questions(request: ModelRequest[Any]) -> ModelRequest[Any]:
 
     instructions = {"role": "system", "content": request.system_message.content if request.system_message else ""}
     plain = [{"role": _ROLES.get(message.type), "content": message.content} for message in request.messages]
-    _, *marked = mark_for_openai([instructions, *plain], holders, "text")
+    _, *marked = add_openai_breakpoints([instructions, *plain], holders, "text")
 
     messages = [
         message if new is old else message.model_copy(update={"content": new["content"]})

@@ -33,7 +33,7 @@ def count_tokens(text: str, limit: int) -> int:
 
 
 def cut_text(text: str, tokens: int) -> str:
-    """Return a text that fits, or else its two ends with a note between them."""
+    """Return a text that fits, or else its two ends with a placeholder between them."""
     length = min(len(text), max(tokens, 0) * _MOST_TOKEN_CHARACTERS)
     while True:
         candidate = keep_ends(text, length)

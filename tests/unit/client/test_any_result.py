@@ -56,7 +56,7 @@ def publish(url, user, messages):
     [
         ("cut \ud83d", "cut \ufffd"),
         ({date(2024, 5, 1): b"\xff", (1, 2): "\x00"}, '{"2024-05-01": "[file]", "(1, 2)": "\\u0000"}'),
-        (CYCLE, "[the tool returned a list that cannot be written as JSON]"),
+        (CYCLE, json.dumps(["[the tool returned a list that cannot be written as JSON]"] * 2)),
         ({"mimeType": "audio/wav", "data": "Qk" * 900}, '{"mimeType": "audio/wav", "data": "[audio]"}'),
         (None, "null"),
         ("\x00 ", "\x00 "),

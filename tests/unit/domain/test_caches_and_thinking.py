@@ -2,7 +2,7 @@
 
 import pytest
 
-from mnemolog.domain.model_apis.caching import mark_history, mark_request
+from mnemolog.domain.model_apis.caching import add_history_breakpoints, add_request_breakpoints
 from mnemolog.domain.model_apis.thinking import drop_signed_thinking, is_signed_thinking
 
 pytestmark = pytest.mark.unit
@@ -39,19 +39,19 @@ def find_marked(messages):
 )
 def test_marks_are_of_the_requests_own_kind_and_within_its_limit(fields, places, marking):
     body = {"messages": make_chat(), **fields}
-    messages, outcome = mark_request(body)
+    messages, outcome = add_request_breakpoints(body)
     assert (find_marked(messages), outcome) == (places, marking)
     assert body["messages"] == make_chat()
 
 
 def test_a_first_question_needs_no_mark():
-    assert mark_request({"messages": [say("One.")]}) == ([say("One.")], None)
+    assert add_request_breakpoints({"messages": [say("One.")]}) == ([say("One.")], None)
 
 
 def test_no_mark_expires_before_a_later_one():
     chat = make_chat()
     chat[3] = say([{"type": "text", "text": "Noted.", **HOUR}], "assistant")
-    messages, _ = mark_request({"messages": chat, **MINUTES})
+    messages, _ = add_request_breakpoints({"messages": chat, **MINUTES})
     assert messages[2]["content"] == [{"type": "text", "text": "Two.", **HOUR}]
     assert messages[4]["content"] == [{"type": "text", "text": "Three.", **MINUTES}]
 
@@ -65,14 +65,18 @@ def test_no_mark_expires_before_a_later_one():
     ],
 )
 def test_steps_do_not_move_the_marks(steps):
-    marked = mark_history(make_chat(), MINUTES)
-    assert mark_history([*make_chat(), *steps], MINUTES) == mark_history([*marked, *steps], MINUTES) == marked + steps
+    marked = add_history_breakpoints(make_chat(), MINUTES)
+    assert (
+        add_history_breakpoints([*make_chat(), *steps], MINUTES)
+        == add_history_breakpoints([*marked, *steps], MINUTES)
+        == marked + steps
+    )
 
 
 def test_a_question_of_several_messages_has_one_mark_on_its_last_text():
     chat = make_chat()
     chat[5:5] = [say([{"type": "text", "text": "This one."}, PICTURE, {"type": "text", "text": " "}]), say([PICTURE])]
-    messages = mark_history(chat, MINUTES)
+    messages = add_history_breakpoints(chat, MINUTES)
     assert (find_marked(messages), find_marked(messages[5]["content"])) == ([2, 5], [0])
 
 
