@@ -48,6 +48,10 @@ def create_app(name: str, kafka: str, *, topic_prefix: str = "", **settings: Any
         "web_enabled": False,
     }
     app = _App(name, **defaults | settings)
+    if not app.conf.web_enabled:
+        # The command `worker` overwrites that setting, and would serve the app on every network interface.
+        app.boot_strategy.enable_web = False
+
     app.facts_topic = topic_prefix + FACTS
     return app, app.topic(app.facts_topic, schema=_FactSchema(key_serializer="raw"))
 

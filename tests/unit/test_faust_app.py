@@ -7,7 +7,7 @@ import pytest
 
 pytestmark = pytest.mark.unit
 
-# Importing Faust changes the logging of a process, so this runs in its own.
+# A process of its own shows what the import changes.
 PROGRAM = """
 import asyncio
 import aiokafka, faust
@@ -22,6 +22,9 @@ async def main():
     for one in (app, faust.App("theirs", broker="kafka://127.0.0.1:1")):
         print(one.consumer._thread._create_consumer(one.loop)._isolation_level)
     print(before == (aiokafka.AIOKafkaConsumer, dict(vars(Consumer))))
+
+    app.conf.web_enabled = True  # as the command `worker` does
+    assert not app.boot_strategy._should_enable_web()
 
     consumer = app.consumer
     consumer._send_to_agents = lambda _: asyncio.sleep(0)
