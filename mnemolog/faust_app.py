@@ -42,7 +42,7 @@ def create_app(name: str, kafka: str, *, topic_prefix: str = "", **settings: Any
     again: normally those of the last `broker_commit_interval` (2.8 s). A damaged fact stops the app like a crash, and
     so does an exception in an agent.
     """
-    defaults = {
+    defaults: dict[str, Any] = {
         "broker": [f"kafka://{server.strip().removeprefix('kafka://')}" for server in kafka.split(",")],
         "topic_disable_leader": True,
         "web_enabled": False,

@@ -113,8 +113,9 @@ class UserFacts:
                 self._track_token(fact, change)
             case EventAppended(emitter=emitter) | EventUpdated(emitter=emitter) if emitter:
                 self._track_event(fact, emitter)
-            case _ if self._names_user_as_owner(fact):
-                self.streams.add(fact.stream)
+            case _:
+                if self._names_user_as_owner(fact):
+                    self.streams.add(fact.stream)
 
     def _names_user_as_owner(self, fact: Fact) -> bool:
         match fact.payload:
