@@ -13,7 +13,7 @@ from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
 from mnemolog.audit.transfer.export import ExportManifest
 from mnemolog.audit.transfer.user_export import export_user
-from mnemolog.domain.aggregates.access import user_mark
+from mnemolog.domain.aggregates.access import hash_user
 from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.errors import Corrupt
@@ -52,7 +52,7 @@ class Shop(Pipeline):
         self.say(append_events(self.space, self.foreign, guest, namesake, forged, event("w-host", by="bob")))
 
         self.say(commands.create_token("w-other", user="bob"))
-        self.say(commands.create_token("w-token", user=None, user_sha256=user_mark("w-token", "ann")))
+        self.say(commands.create_token("w-token", user=None, user_sha256=hash_user("w-token", "ann")))
 
 
 def find_words(document):
