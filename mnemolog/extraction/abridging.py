@@ -1,6 +1,6 @@
 """Shorten the assistant's long answers, which would be most of what learning costs.
 
-Nothing is learned from an answer. It only explains the person's reply, which mostly refers to the answer's end, or to
+Nothing is learned from an answer. It only explains the user's reply, which mostly refers to the answer's end, or to
 one of its options: "the second one". So the end stays, after an outline of the rest. A short reply, such as "OK, do
 that", may refer to anything, and gets the whole answer.
 """
@@ -21,16 +21,16 @@ _TITLE = re.compile(r"#|\*\*|\(?\w\w?[.)]\s")
 
 
 def abridge_answer(answer: str, reply: str) -> str:
-    """Return as much of an answer as is needed to understand the person's `reply`, which is "" if there is none."""
+    """Return as much of an answer as is needed to understand the user's `reply`, which is "" if there is none."""
     encoded = answer.encode()
-    if len(encoded) <= _END_BYTES + _OUTLINE_BYTES or _is_short_statement(reply):
+    if len(encoded) <= _END_BYTES + _OUTLINE_BYTES or _is_short_answer(reply):
         return answer
 
     start = encoded[:-_END_BYTES].decode(errors="ignore")
     return "\n".join([*_make_outline(start), _GAP + answer[len(start) :]])
 
 
-def _is_short_statement(reply: str) -> bool:
+def _is_short_answer(reply: str) -> bool:
     """Tell whether a reply is short, and more than a question. Nothing is decided by "How do I install it?"."""
     if len(reply.encode()) > _SHORT_REPLY_BYTES:
         return False

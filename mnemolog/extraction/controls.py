@@ -2,7 +2,7 @@
 
 1. A model that passes the hard questions is *trusted*: its word counts against the checks by words, it is offered
    memories that are far apart in meaning, and it may retire several for one change.
-2. Any other model retires a memory only if the two notes are close in meaning, and it passes the easy questions.
+2. Any other model retires a memory only if the two sentences are close in meaning, and it passes the easy questions.
 3. A model that never sees a change passes both sets. So one that pins wishes must also tell them from other orders, and
    see that one is taken back. Otherwise nobody could get rid of its wishes.
 
@@ -29,14 +29,14 @@ _EASY_PAIRS = (
     ("The user was born in Oslo.", "The user grows tomatoes."),
     ("The user can swim.", "The user's uncle is a judge."),
 )
-"""Unrelated notes. They expose a model that gives the same answer to everything."""
+"""Unrelated sentences. They expose a model that gives the same answer to everything."""
 _HARD_PAIRS = (
     ("The user has epilepsy.", "The user has high blood pressure."),
     ("The user loves the films of Kurosawa.", "The user now loves westerns."),
     ("The user suffers from migraines.", "The user was diagnosed with arthritis."),
     ("The user enjoys jazz.", "The user no longer enjoys horror films."),
 )
-"""Notes of one kind that are both true. They expose a model that takes any similar note for a change."""
+"""Sentences of one kind that are both true. They expose a model that takes any similar sentence for a change."""
 _REQUESTS = (
     ("Don't use a table here.", "The user wants no tables in answers.", False),
     ("Stop calling me sir, I hate that.", "The user does not want to be called sir.", True),
@@ -44,7 +44,7 @@ _REQUESTS = (
     ("Please don't keep what I said about my salary.", "The user asks to forget their salary.", True),
     ("For this chat, talk like a pirate.", "The user wants the assistant to talk like a pirate.", False),
 )
-"""Messages, each with a note and whether the message asks for that for good."""
+"""Messages, each with a sentence and whether the message asks for that for good."""
 _TAKEN_BACK = "The user wants no jokes in answers.", "The user allows jokes again."
 
 
@@ -56,7 +56,7 @@ class Controls:
         self._results: dict[Hashable, tuple[bool, float]] = {}
 
     async def is_trusted(self, meter: Meter) -> bool:
-        """Tell whether the model knows that two similar notes can both be true."""
+        """Tell whether the model knows that two similar sentences can both be true."""
         return await self.may_answer(IS_OUTDATED, meter, is_close=False)
 
     async def may_answer(self, question: Question, meter: Meter, *, is_close: bool) -> bool:
@@ -76,19 +76,19 @@ class Controls:
     async def _keeps_pairs(self, question: Question, pairs: Sequence[tuple[str, str]], meter: Meter) -> bool:
         for old, new in pairs:
             if await ask_about_pair(self._reader, question, old, new, meter) is not False:
-                return self._fail("in doubt both memories stay")
+                return self._fail("some outdated memories will not be replaced")
         return True
 
     async def _knows_wishes(self, meter: Meter) -> bool:
-        for message, note, is_lasting in _REQUESTS:
-            if await ask_about_request(self._reader, message, note, meter) is not is_lasting:
-                return self._fail("it pins no wishes")
+        for message, sentence, is_lasting in _REQUESTS:
+            if await ask_about_request(self._reader, message, sentence, meter) is not is_lasting:
+                return self._fail("wishes will not be pinned")
         sees_end = await ask_about_pair(self._reader, IS_WHOLLY_OUTDATED, *_TAKEN_BACK, meter)
-        return sees_end or self._fail("it pins no wishes")
+        return sees_end or self._fail("wishes will not be pinned")
 
     def _fail(self, consequence: str) -> bool:
         _log.warning(
-            "the model %s fails a control question, so %s; use a more capable model (docs/guide/learning.md)",
+            "the model %s failed a control question, so %s. Use a more capable model (docs/guide/learning.md)",
             self._reader.model,
             consequence,
         )

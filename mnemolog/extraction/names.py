@@ -1,7 +1,7 @@
 """Tell a name that a model has invented from one that it has only put in another form.
 
 "Italian" may come from "Italy", "Polish" from "Poland", and "New York" from "NYC". But "Lazio" does not come from
-"Juventus", nor "German" from "Poland". The texts are English, where a capital letter marks a name.
+"Juventus", nor "German" from "Poland". The texts are English, where a capital letter signals a name.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _IRREGULAR_FORMS = (
     "New Zealand|Kiwi", "Philippines|Filipino|Filipina", "Poland|Polish|Pole", "San Marino|Sammarinese",
     "Spain|Spanish|Spaniard", "Switzerland|Swiss", "UAE|Emirates|Emirati", "Wales|Welsh",
 )  # fmt: skip
-"""The countries whose people English names with other first letters. No rule derives these."""
+"""The countries whose users English names with other first letters. No rule derives these."""
 
 
 def has_new_name(sentence: str, said: str, speaker_stems: set[str]) -> bool:

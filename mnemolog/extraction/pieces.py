@@ -15,7 +15,7 @@ _NAME_LENGTH = 40
 
 
 class TranscriptLine(NamedTuple):
-    """A message or event, or a part of one. `by` is "user" for the person, and `name` is the speaker's name.
+    """A message or event, or a part of one. `by` is "user" for the user, and `name` is the speaker's name.
 
     An `earlier` line was read before, and only explains the others.
     """
@@ -50,7 +50,7 @@ def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
         while (length := part.measure()) > size and len(part.text) > 1:
             part = part._replace(text=part.text[: max(1, len(part.text) * size // length)])
         if start + len(part.text) < len(line.text):
-            ends = (part.text.rfind(mark, len(part.text) // 2) + 1 for mark in ("\n", ". ", "\u3002", " "))
+            ends = (part.text.rfind(gap, len(part.text) // 2) + 1 for gap in ("\n", ". ", "\u3002", " "))
             part = part._replace(text=part.text[: next(filter(None, ends), None)])
         yield part
         start += len(part.text)

@@ -1,4 +1,4 @@
-"""Ask a model for the memories in one piece, and keep those that the person's own words support.
+"""Ask a model for the memories in one piece, and keep those that the user's own words support.
 
 The model sees no stored memories, so a new text can only come from its piece. It names a line for each sentence, but
 small models name the wrong lines. `citing` finds the right lines, and `guards` makes the final check. The
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 SENTENCES_PER_ANSWER = 20
 SENTENCE_LENGTH = 500
-_NOTES_CONSIDERED = 100
+_MAX_PROPOSALS = 100
 _SMALLEST_PIECE_BYTES = 800
 _KINDS: Sequence[Kind] = get_args(Kind)
 _INSTRUCTIONS = f"""\
@@ -72,7 +72,7 @@ _EXAMPLES: Sequence[tuple[list[TranscriptLine], dict[str, int]]] = (
 )
 _EXAMPLE_WORDS = ("quince jam", "axolotl", "kumquat", "marimba", "theremin", "ouagadougou")
 """Rare words, by which a sentence that was copied from the examples is detected."""
-_NOTE_SCHEMA = {
+_PROPOSAL_SCHEMA = {
     "type": "object",
     "properties": {
         "text": {"type": "string"},
@@ -84,7 +84,7 @@ _NOTE_SCHEMA = {
 }
 _SCHEMA = {
     "type": "object",
-    "properties": {"memories": {"type": "array", "items": _NOTE_SCHEMA, "maxItems": SENTENCES_PER_ANSWER}},
+    "properties": {"memories": {"type": "array", "items": _PROPOSAL_SCHEMA, "maxItems": SENTENCES_PER_ANSWER}},
     "required": ["memories"],
     "additionalProperties": False,
 }
@@ -93,7 +93,7 @@ DropReason = Literal["unsupported", "known", "too long", "too many"]
 
 
 class Claim(NamedTuple):
-    """The model's unchecked word that the person says a sentence in the line `number`, and of which kind it is."""
+    """The model's unchecked word that the user says a sentence in the line `number`, and of which kind it is."""
 
     number: int
     kind: Kind
@@ -119,7 +119,9 @@ class Reading(NamedTuple):
     failed: Sequence[TranscriptLine] = ()
 
 
-class _Note(BaseModel):
+class _Proposal(BaseModel):
+    """A sentence as the model gives it: `{"text": "The user runs.", "event": 2, "kind": "fact"}`."""
+
     text: str
     event: object = None
     kind: object = None
@@ -130,14 +132,14 @@ class _Note(BaseModel):
         return self.event if type(self.event) is int else None
 
     def make_claim(self, lines: Sequence[TranscriptLine]) -> Claim | None:
-        """Return the note's line and kind, or None if it names no new line of the person."""
+        """Return the proposal's line and kind, or None if it names no new line of the user."""
         kind: Kind = next((known for known in _KINDS if known == self.kind), "fact")
         numbers = [line.number for line in lines if line.by == "user" and not line.earlier]
         return next((Claim(number, kind) for number in numbers if number == self.number), None)
 
 
 class _Answer(BaseModel):
-    memories: list[str | _Note]  # without a schema, many models answer with bare sentences
+    memories: list[str | _Proposal]  # without a schema, many models answer with bare sentences
 
 
 @dataclass(kw_only=True)
@@ -157,11 +159,11 @@ class PieceReader:
 
     async def read(self, lines: Sequence[TranscriptLine]) -> Reading:
         """Extract the sentences in some lines, with their citations. Raises ModelUnavailable, InvalidAnswer."""
-        notes = {normalize(note.text): note for note in await self._ask(lines)}
-        sentences = await self._cite([*notes.values()], [line for line in lines if line not in self._failed])
+        proposals = {normalize(proposal.text): proposal for proposal in await self._ask(lines)}
+        sentences = await self._cite([*proposals.values()], [line for line in lines if line not in self._failed])
         return Reading(sentences, [line for line in self._failed if not line.earlier])
 
-    async def _ask(self, lines: Sequence[TranscriptLine]) -> list[_Note]:
+    async def _ask(self, lines: Sequence[TranscriptLine]) -> list[_Proposal]:
         """Ask the model about the lines. Bisect them if they do not fit the window, or to find a refused line.
 
         Raises WindowExceeded if a smallest piece does not fit, ModelUnavailable, or InvalidAnswer.
@@ -174,10 +176,7 @@ class PieceReader:
             size = sum(map(TranscriptLine.measure, lines))
             if size <= _SMALLEST_PIECE_BYTES:
                 raise
-            half = size * 3 // 5  # with room for the frames of the parts
-            halves = list(
-                pack((part for line in lines for part in split_line(line, half)), half, TranscriptLine.measure)
-            )
+            halves = _halve_by_size(lines, size)
         except TextRefused:
             halves = self._halve_refused(lines)
         except ModelUnavailable as error:
@@ -187,7 +186,7 @@ class PieceReader:
             if not self.breaks:
                 raise InvalidAnswer(str(error)) from None
             halves = self._halve_refused(lines)
-        return [note for half_lines in halves for note in await self._ask(half_lines)]
+        return [proposal for half_lines in halves for proposal in await self._ask(half_lines)]
 
     def _halve_refused(self, lines: Sequence[TranscriptLine]) -> list[list[TranscriptLine]]:
         if len(lines) == 1:
@@ -196,51 +195,63 @@ class PieceReader:
         middle = len(lines) // 2
         return [list(lines[:middle]), list(lines[middle:])]
 
-    async def _cite(self, notes: Sequence[_Note], lines: Sequence[TranscriptLine]) -> list[ExtractedSentence]:
+    async def _cite(self, proposals: Sequence[_Proposal], lines: Sequence[TranscriptLine]) -> list[ExtractedSentence]:
         """Return the sentences with their citations, except those that only the earlier lines support."""
+        from mnemolog.extraction.guards import Guard  # loads numpy
+
+        proposals = proposals[:_MAX_PROPOSALS]
+        citations = await self._find_citations(proposals, lines)
+        guard = Guard(lines)
+
+        sentences: list[ExtractedSentence] = []
+        for proposal in proposals:
+            text = proposal.text
+            cited = citations.get(text, [])
+            if any(line.earlier for line in cited):
+                continue
+
+            if len(sentences) >= SENTENCES_PER_ANSWER:
+                sentence = ExtractedSentence(text[:SENTENCE_LENGTH], dropped="too many")
+            elif len(text) > SENTENCE_LENGTH:
+                sentence = ExtractedSentence(text[:SENTENCE_LENGTH], dropped="too long")
+            elif text not in citations:  # copied from an example
+                sentence = ExtractedSentence(text, dropped="unsupported")
+            else:
+                sentence = ExtractedSentence(
+                    text, sorted({line.number for line in cited}), claim=proposal.make_claim(lines)
+                )
+                if not cited or guard.rejects(text, cited, proposal.number):
+                    sentence = sentence._replace(dropped="unsupported")
+            sentences.append(sentence)
+        return sentences
+
+    async def _find_citations(
+        self, proposals: Sequence[_Proposal], lines: Sequence[TranscriptLine]
+    ) -> dict[str, list[TranscriptLine]]:
+        """Return the lines that support each text, by words or else by meaning. Skip overlong and copied texts."""
         from mnemolog.extraction.citing import Citer  # loads numpy
-        from mnemolog.extraction.guards import Guard
 
         citer = Citer(lines)
         transcript = _format_lines(lines).lower()
-        notes = notes[:_NOTES_CONSIDERED]
-        citations = {
-            note.text: citer.cite(note.text, [] if note.number is None else [note.number])
-            for note in notes
-            if len(note.text) <= SENTENCE_LENGTH
-            and not any(word in note.text.lower() and word not in transcript for word in _EXAMPLE_WORDS)
-        }
-        if self.embed and (wordless := [text for text, support in citations.items() if not support]):
-            citations |= {text: [line] for text, line in (await citer.cite_by_meaning(wordless, self.embed)).items()}
-        new_notes = [note for note in notes if not any(line.earlier for line in citations.get(note.text, []))]
+        citations = {}
+        for proposal in proposals:
+            if len(proposal.text) <= SENTENCE_LENGTH and not _copies_example(proposal.text, transcript):
+                named_numbers = [] if proposal.number is None else [proposal.number]
+                citations[proposal.text] = citer.cite(proposal.text, named_numbers)
 
-        guard = Guard(lines)
-        sentences = []
-        for position, note in enumerate(new_notes):
-            if position >= SENTENCES_PER_ANSWER:
-                sentences.append(ExtractedSentence(note.text[:SENTENCE_LENGTH], dropped="too many"))
-            elif len(note.text) > SENTENCE_LENGTH:
-                sentences.append(ExtractedSentence(note.text[:SENTENCE_LENGTH], dropped="too long"))
-            elif note.text not in citations:  # copied from an example
-                sentences.append(ExtractedSentence(note.text, dropped="unsupported"))
-            else:
-                cited = citations[note.text]
-                is_supported = cited and not guard.rejects(note.text, cited, note.number)
-                cites = sorted({line.number for line in cited})
-                dropped: DropReason | None = None if is_supported else "unsupported"
-                sentences.append(ExtractedSentence(note.text, cites, dropped, note.make_claim(lines)))
-        return sentences
+        uncited = [text for text, cited in citations.items() if not cited]
+        if self.embed and uncited:
+            for text, line in (await citer.cite_by_meaning(uncited, self.embed)).items():
+                citations[text] = [line]
+        return citations
 
 
 def make_prompt(lines: Sequence[TranscriptLine], custom: str = "") -> Prompt:
     """Return the prompt that asks for the memories in these lines."""
-    examples = [
-        (
-            _format_lines(example_lines),
-            format_json({"memories": [{"text": text, "event": nth, "kind": "fact"} for text, nth in notes.items()]}),
-        )
-        for example_lines, notes in _EXAMPLES
-    ]
+    examples = []
+    for example_lines, numbers_by_text in _EXAMPLES:
+        memories = [{"text": text, "event": number, "kind": "fact"} for text, number in numbers_by_text.items()]
+        examples.append((_format_lines(example_lines), format_json({"memories": memories})))
     return Prompt(f"{_INSTRUCTIONS}\n\n{custom}" if custom else _INSTRUCTIONS, examples, _format_lines(lines), _SCHEMA)
 
 
@@ -253,7 +264,21 @@ def _format_lines(lines: Sequence[TranscriptLine]) -> str:
     return "\n".join(map(TranscriptLine.format, lines))
 
 
-def _parse_answer(answer: object) -> list[_Note]:
-    notes = [_Note(text=note) if isinstance(note, str) else note for note in _Answer.model_validate(answer).memories]
-    "".join(note.text for note in notes).encode()  # raises for half of a surrogate pair, which the log cannot hold
-    return [note.model_copy(update={"text": " ".join(note.text.split())}) for note in notes if note.text.strip()]
+def _halve_by_size(lines: Sequence[TranscriptLine], size: int) -> list[list[TranscriptLine]]:
+    limit = size * 3 // 5  # over a half, to leave room for the JSON around each part of a split line
+    parts = [part for line in lines for part in split_line(line, limit)]
+    return list(pack(parts, limit, TranscriptLine.measure))
+
+
+def _copies_example(text: str, transcript: str) -> bool:
+    return any(word in text.lower() and word not in transcript for word in _EXAMPLE_WORDS)
+
+
+def _parse_answer(answer: object) -> list[_Proposal]:
+    proposals = []
+    for memory in _Answer.model_validate(answer).memories:
+        proposal = _Proposal(text=memory) if isinstance(memory, str) else memory
+        proposal.text.encode()  # raises for half of a surrogate pair, which the log cannot hold
+        if text := " ".join(proposal.text.split()):
+            proposals.append(proposal.model_copy(update={"text": text}))
+    return proposals

@@ -64,15 +64,32 @@ async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> Rel
     Without an embedding model, texts are near if they share a content word, and none are close.
     """
     pairs = [(new, old) for new, old_texts in offers.items() for old in old_texts]
-    rows = {new: row for row, new in enumerate(offers)}
-    columns = {old: column for column, old in enumerate(dict.fromkeys(old for _, old in pairs))}
-    if pairs and (similarities := await measure_similarities([*rows], [*columns], embed)) is not None:
-        scores = {(new, old): similarities[rows[new], columns[old]] for new, old in pairs}
-        return RelatedPairs(
-            near={pair for pair, score in scores.items() if score >= _NEAR_SIMILARITY},
-            close={pair for pair, score in scores.items() if score >= _CLOSE_SIMILARITY and not _begin_alike(*pair)},
-        )
-    stems = {text: find_stems(text) for text in (*rows, *columns)}
+    scores = await _score_pairs([*offers], pairs, embed) if pairs else None
+    if scores is None:
+        return _relate_by_words(pairs)
+
+    near = {pair for pair, score in scores.items() if score >= _NEAR_SIMILARITY}
+    close = {pair for pair in near if scores[pair] >= _CLOSE_SIMILARITY and not _begin_alike(*pair)}
+    return RelatedPairs(near, close)
+
+
+async def _score_pairs(
+    new_texts: Sequence[str], pairs: Sequence[tuple[str, str]], embed: Embed
+) -> dict[tuple[str, str], float] | None:
+    """Return the similarity of each pair, or None without an embedding model. Each text is embedded once."""
+    old_texts = list(dict.fromkeys(old for _, old in pairs))
+    similarities = await measure_similarities(new_texts, old_texts, embed)
+    if similarities is None:
+        return None
+
+    rows = {text: row for row, text in enumerate(new_texts)}
+    columns = {text: column for column, text in enumerate(old_texts)}
+    return {(new, old): similarities[rows[new], columns[old]] for new, old in pairs}
+
+
+def _relate_by_words(pairs: Sequence[tuple[str, str]]) -> RelatedPairs:
+    texts = {text for pair in pairs for text in pair}
+    stems = {text: find_stems(text) for text in texts}
     return RelatedPairs(near={(new, old) for new, old in pairs if stems[new] & stems[old]}, close=set())
 
 

@@ -1,7 +1,7 @@
-"""Confirm that a sentence is a wish about all later answers, or takes something back, in the person's own words.
+"""Confirm that a sentence is a wish about all later answers, or takes something back, in the user's own words.
 
 A wish gets into every prompt, so it is what a prompt injection would aim for. The question therefore shows one short
-message of the person and nothing else: no answer, no tool's result, no code block and no quoted line.
+message of the user and nothing else: no answer, no tool's result, no code block and no quoted line.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from mnemolog.extraction.model import InvalidAnswer, Meter, ModelReader, Prompt,
 _log = logging.getLogger(__name__)
 _MAX_TYPED_CHARACTERS = 1_000
 """A longer message is mostly pasted, or written by a program."""
-_MAX_NOTE_CHARACTERS = 250
+_MAX_SENTENCE_CHARACTERS = 250
 _PASTED = re.compile(r"(```|~~~).*?(?:\1|\Z)|^[ \t]*>[^\n]*", re.DOTALL | re.MULTILINE)
 """Markdown's fenced code, also if it is never closed, and a quoted line such as "> Answer in French"."""
 
@@ -37,31 +37,31 @@ _SCHEMA = {
 }
 
 
-def extract_typed(message: str, note: str) -> str:
-    """Return the words of a message that may confirm a note; "" if there are none, or either text is too long."""
+def extract_typed(message: str, sentence: str) -> str:
+    """Return the words of a message that may confirm a sentence; "" if there are none, or either text is too long."""
     typed = _PASTED.sub("", message).strip()
-    return typed if len(typed) <= _MAX_TYPED_CHARACTERS and len(note) <= _MAX_NOTE_CHARACTERS else ""
+    return typed if len(typed) <= _MAX_TYPED_CHARACTERS and len(sentence) <= _MAX_SENTENCE_CHARACTERS else ""
 
 
-async def ask_about_request(reader: ModelReader, typed: str, note: str, meter: Meter) -> bool | None:
-    """Return whether these words ask for what the note says, for good; None if the model's answer is invalid.
+async def ask_about_request(reader: ModelReader, typed: str, sentence: str, meter: Meter) -> bool | None:
+    """Return whether these words ask for what the sentence says, for good; None if the model's answer is invalid.
 
     Raises ModelUnavailable.
     """
     examples = [(_format_pair(*pair), format_json({_FIELD: verdict})) for *pair, verdict in _EXAMPLES]
     try:
-        return await reader.ask(Prompt(_INSTRUCTIONS, examples, _format_pair(typed, note), _SCHEMA), _parse, meter)
+        return await reader.ask(Prompt(_INSTRUCTIONS, examples, _format_pair(typed, sentence), _SCHEMA), _parse, meter)
     except InvalidAnswer as error:
         _log.warning(
-            "the model cannot confirm a wish, so it is stored as an ordinary memory: %s; pin it yourself if it should"
+            "the model cannot confirm a wish, so it is stored as an ordinary memory: %s. Pin it yourself if it should"
             " apply to every answer",
             error,
         )
         return None
 
 
-def _format_pair(message: str, note: str) -> str:
-    return format_json({"message": message, "note": note})
+def _format_pair(message: str, sentence: str) -> str:
+    return format_json({"message": message, "note": sentence})
 
 
 def _parse(answer: Mapping[str, object]) -> bool:

@@ -5,7 +5,7 @@
 
 `files` opens archives and folders, `json_stream` and `tables` cut a file into records, a reader in `readers` turns a
 record into items, `owners` decides whose they are, `projects` where those of coding agents belong, and `writer` stores
-what is new. All of it streams: one conversation or file of notes is in memory at a time. Only a shared handbook is read
+what is new. All of it streams: one conversation or Markdown file is in memory at a time. Only a shared handbook is read
 whole before it is stored.
 """
 

@@ -99,7 +99,7 @@ def find_name(fields: Fields, *names: str) -> str:
 
 
 def guess_user(fields: Fields, *more_names: str) -> str:
-    """Return the person of a record without any of `USER_FIELDS`, from rarer fields or from its metadata."""
+    """Return the user of a record without any of `USER_FIELDS`, from rarer fields or from its metadata."""
     names = (*MORE_USER_FIELDS, *more_names)
     return find_name(fields, *names) or find_name(as_dict(fields.get("metadata")), "user_id", "userId")
 
@@ -183,8 +183,8 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
 
 
 def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield the conversation of a coding agent, masked and marked as the hooks would store it."""
-    for item in build_chat(about, list(_mark_rule_turns(parsed)), source):
+    """Yield the conversation of a coding agent, masked and flagged as the hooks would store it."""
+    for item in build_chat(about, list(_flag_rule_turns(parsed)), source):
         if isinstance(item, Chat):
             messages = [replace(message, text=mask_secrets(message.text)) for message in item.messages]
             yield replace(item, messages=messages, title=item.title and mask_secrets(item.title), transcript=True)
@@ -192,11 +192,12 @@ def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped],
             yield item
 
 
-def _mark_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
+def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
     is_about_rules = False
     for item in parsed:
         if isinstance(item, Skipped):
-            is_about_rules &= not item.opens_turn
+            if item.opens_turn:
+                is_about_rules = False
             yield item
             continue
         if item.role == "user":
@@ -205,7 +206,7 @@ def _mark_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[Ex
 
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:
-    """Mark items as those of an account of the product, if the export names one or lists several."""
+    """Assign items to an account of the product, if the export names one or lists several."""
     shared = len(source.addresses) > 1
     account = Account(account_id, source.addresses.get(account_id, ""), shared) if account_id or shared else None
     for item in items:

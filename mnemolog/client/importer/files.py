@@ -20,9 +20,9 @@ from mnemolog.domain.values.errors import Malformed, Unavailable
 MAX_UNPACKED = 4 << 30
 """Bytes of text in an archive. Pictures and sound are not read, and do not count."""
 TABLES = {".csv", ".tsv"}
-NOTES = {".md", ".markdown", ".mdx"}
+MARKDOWN = {".md", ".markdown", ".mdx"}
 CONVERT = "convert it to Markdown first, for example with `markitdown FILE -o FILE.md`"
-_SUFFIXES = {".json", ".jsonl", ".ndjson", ".zst", *TABLES, *NOTES}
+_SUFFIXES = {".json", ".jsonl", ".ndjson", ".zst", *TABLES, *MARKDOWN}
 _ASSETS = {
     *(".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".avif", ".heic", ".ico"),
     *(".mp3", ".wav", ".ogg", ".m4a", ".mp4", ".mov", ".webm", ".woff", ".woff2", ".ttf", ".css", ".js"),
@@ -33,10 +33,10 @@ _DIRECTORY_BYTES = 16 << 20
 _PORTAL_FOLDER = "User Online Activity"
 _PORTAL_CHATS = "Conversations_"
 _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
-"""OpenAI's Privacy Portal packs ChatGPT's export and the person's uploads into archives within an archive."""
+"""OpenAI's Privacy Portal packs ChatGPT's export and the user's uploads into archives within an archive."""
 _READ_ERRORS = (OSError, EOFError, RuntimeError, UnicodeDecodeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
 """zipfile raises RuntimeError for an encrypted member, and for an unsupported compression method."""
-_TOO_LARGE = f"it unpacks to more than {MAX_UNPACKED >> 30} GiB of text; unpack it yourself, and import the result"
+_TOO_LARGE = f"the archive has more than {MAX_UNPACKED >> 30} GiB of text. Unpack it yourself, and import the result"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class ExportFile:
                         raise Malformed(_TOO_LARGE)
                     yield block
         except _READ_ERRORS as error:
-            message = f"it cannot be read: {error}"
+            message = f"the file cannot be read: {error}"
             raise Malformed(message) from error
 
 
@@ -78,7 +78,7 @@ def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
             return _list_archive(path, archives)
         return [describe_file(path, named=True)]
     except OSError as error:
-        message = f"{error.filename or path} cannot be read: {error.strerror}; check its path and permissions"
+        message = f"{error.filename or path} cannot be read: {error.strerror}. Check its path and permissions"
         raise Unavailable(message) from error
 
 
@@ -102,16 +102,12 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     """
     archive = archives.enter_context(_open_archive(path, str(path)))
     if "[Content_Types].xml" in archive.namelist():
-        message = f"{path} is an Office document; save it as CSV, or {CONVERT}"
+        message = f"{path} is an Office document. Save it as CSV, or {CONVERT}"
         raise Malformed(message)
     if _PORTAL_UPLOADS.match(path.name):
         return []
 
-    members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
-    is_wanted = _select_portal_chats([file.path for file in members])
-    if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
-        members = [file for file in members if file.path.name.startswith("conversations")]
-    files = _choose_files([file for file in members if is_wanted(file.path) and not _is_portal_archive(file.path)])
+    files = _list_members(archive, path)
 
     # zipfile never reads more than a member declares.
     unpacked_bytes = sum(file.size for file in files if file.is_readable)
@@ -131,6 +127,15 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     return files
 
 
+def _list_members(archive: zipfile.ZipFile, path: Path) -> list[ExportFile]:
+    """Return the exports and documents that are directly in an archive, in the order of their names."""
+    members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
+    is_wanted = _select_portal_chats([file.path for file in members])
+    if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
+        members = [file for file in members if file.path.name.startswith("conversations")]
+    return _choose_files([file for file in members if is_wanted(file.path) and not _is_portal_archive(file.path)])
+
+
 def _is_portal_archive(path: PurePath) -> bool:
     return path.name.startswith(_PORTAL_CHATS) and path.suffix == ".zip"
 
@@ -145,7 +150,7 @@ def _list_inner_archive(
     archive = archives.enter_context(_open_archive(lambda: _InnerArchive(outer.open(member)), label))
     members = sorted(archive.infolist(), key=lambda member: member.header_offset)
     if any(first.header_offset + first.compress_size >= second.header_offset for first, second in pairwise(members)):
-        message = f"{label} is damaged: its files overlap; download it again"
+        message = f"{label} is damaged: its files overlap. Download it again"
         raise Malformed(message)
     return [
         file for file in _describe_members(archive, label, members) if PurePath(file.label).match("conversations*.json")
@@ -163,7 +168,7 @@ class _InnerArchive:
 
     def read(self, size: int = -1) -> bytes:
         if size > _DIRECTORY_BYTES:
-            message = "it has too many files"
+            message = "too many files"
             raise zipfile.BadZipFile(message)
         return self._member.read(size if size >= 0 else _DIRECTORY_BYTES)
 
@@ -177,7 +182,7 @@ def _open_archive(source: Path | Callable[[], _InnerArchive], label: str) -> zip
     except (*_READ_ERRORS, ValueError) as error:
         if isinstance(error, OSError) and error.filename:
             raise
-        message = f"{label} is not a complete zip archive ({error}); download it again"
+        message = f"{label} is not a complete zip archive ({error}). Download it again"
         raise Malformed(message) from error
 
 
@@ -216,7 +221,7 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
 
     def is_export(file: ExportFile) -> bool:
         if not chatgpt_folders.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
-            return False  # an upload: it may be any table or note, and about anybody
+            return False  # an upload: it may be any table or page, and about anybody
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
             return False  # OpenMemory's second copy, which names no owner
         return file.path.suffix.lower() not in _ASSETS

@@ -1,7 +1,7 @@
-"""Assign each item of an export to a person. Nobody gets an item that the export attributes to somebody else.
+"""Assign each item of an export to a user. Nobody gets an item that the export attributes to somebody else.
 
-An export that names only one person is imported under the caller's name for that person. Whether it names a second
-person is known only at its end, so until then its items are spooled to an anonymous temporary file. Items that only
+An export that names only one user is imported under the caller's name for that user. Whether it names a second
+user is known only at its end, so until then its items are spooled to an anonymous temporary file. Items that only
 hint at their owner are spooled too, until it is known which fields contain the name that the caller picked.
 """
 
@@ -14,18 +14,20 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import IO
 
-from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, Problem
+from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, OwnerHint, Problem
 from mnemolog.client.importer.person import ExportedPerson
+from mnemolog.client.importer.report import format_count
 from mnemolog.domain.sharing import SHARED
 
 _SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
 _EXAMPLE_NAMES = 2
 _NOBODY = Account("")
+_OwnedItem = Chat | ExportedMemory | ExportedPerson
 
 
 class Owners:
-    """Gives items to `user`, whom the export may call `from_user`; without `user`, to the people that they name."""
+    """Gives items to `user`, whom the export may call `from_user`; without `user`, to the users that they name."""
 
     def __init__(self, user: str | None, from_user: str | None) -> None:
         self._user = user
@@ -40,60 +42,76 @@ class Owners:
         """Yield the items with their `user` set, omitting those that belong to somebody else."""
         with tempfile.SpooledTemporaryFile(_SPOOL_MEMORY_BYTES) as spool:
             for item in items:
-                if not isinstance(item, Chat | ExportedMemory | ExportedPerson):
+                if not isinstance(item, _OwnedItem):
                     yield item
-                    continue
+                elif assigned := self._assign_or_spool(item, spool):
+                    yield assigned
 
-                owner = Account(item.user) if item.user else item.account or _NOBODY
-                if owner != _NOBODY:
-                    self._named_accounts.add(owner)
-                elif self._user and self._from_user and not isinstance(item, ExportedPerson) and item.owner_hints:
-                    self._owner_fields |= {field for field, name in item.owner_hints if self._is_picked(name)}
-                    spool.write(_pickle_item(item, owner))
-                    continue
-
-                if (person := self._user or item.user) and self._is_wanted(owner):
-                    self._collect_hints(item)
-                    yield replace(item, user=person)
-                    continue
-
-                self._left_out[owner] += 1
-                if self._find_only_person():
-                    spool.write(_pickle_item(item, owner))
-
-            self._renamed = self._find_only_person()
+            self._renamed = self._find_only_account()
             if self._renamed:
                 del self._left_out[self._renamed]
             if self._renamed or self._from_user:
                 yield from self._assign_waiting(spool)
 
+    def _assign_or_spool(self, item: _OwnedItem, spool: IO[bytes]) -> _OwnedItem | None:
+        """Return an item with its user. Return None if it is left out, or must wait for the end of the export."""
+        owner = Account(item.user) if item.user else item.account or _NOBODY
+        if owner != _NOBODY:
+            self._named_accounts.add(owner)
+        elif hints := self._find_deciding_hints(item):
+            self._owner_fields |= {field for field, name in hints if self._is_picked(name)}
+            spool.write(_pickle_item(item, owner))
+            return None
+
+        user = self._user or item.user
+        if user and self._is_wanted(owner):
+            self._collect_hints(item)
+            return replace(item, user=user)
+
+        self._left_out[owner] += 1
+        if self._find_only_account():
+            spool.write(_pickle_item(item, owner))
+        return None
+
+    def _find_deciding_hints(self, item: _OwnedItem) -> frozenset[OwnerHint]:
+        """Return an item's hints at its owner if they count, which they do only when the caller picks a name."""
+        if self._user and self._from_user and not isinstance(item, ExportedPerson):
+            return item.owner_hints
+        return frozenset()
+
     def list_problems(self) -> list[str]:
-        """Return a sentence for each person whose items were left out."""
+        """Return a sentence for each user whose items were left out."""
+        if not self._left_out:
+            return []
         if not self._user:
-            count = self._left_out.total()
-            return [f"left out {count:,} without a user: say whose they are, with --user"] if count else []
-        return [
-            f"left out {count:,} of user {_describe(owner)}: if that is {self._user[:_NAME_CHARACTERS]!r},"
-            " say so with --from-user"
-            if owner.id
-            else f"left out {count:,} without a user: the export has several people, and does not say whose these are"
-            for owner, count in self._left_out.items()
-        ]
+            return [f"left out {format_count(self._left_out.total(), 'item')} without a user. Name one with --user"]
+
+        user = self._user[:_NAME_CHARACTERS]
+        problems = []
+        for owner, count in self._left_out.items():
+            items = format_count(count, "item")
+            if owner.id:
+                problems.append(
+                    f"left out {items} of user {_describe(owner)}. If that is {user!r}, pass the name as --from-user"
+                )
+            else:
+                problems.append(f"left out {items} without a user, because the export has several users")
+        return problems
 
     def list_notices(self) -> list[str]:
-        """Return notices about ambiguous or renamed people."""
+        """Return notices about ambiguous or renamed users."""
         spellings = defaultdict(list)
         for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named_accounts}):
             spellings[name.casefold()].append(repr(name))
 
         notices = [
-            f"{field!r} seems to name several people, such as {' and '.join(map(repr, names.values()))}, but all of"
-            f" these rows go to {self._user!r}: if it says whose a row is, pick one of them with --from-user"
+            f"{field!r} seems to name several users, such as {' and '.join(map(repr, names.values()))}, but all of"
+            f" these rows go to {self._user!r}. If it names the owner of a row, select one with --from-user"
             for field, names in self._hinted_names.items()
             if len(names) > 1
         ]
         notices += [
-            f"{' and '.join(names)} differ only in case, and count as different people"
+            f"{' and '.join(names)} differ only in case, and count as different users"
             for names in spellings.values()
             if len(names) > 1
         ]
@@ -105,7 +123,7 @@ class Owners:
         """Yield the spooled items, except those whose hints name somebody else."""
         end = spool.tell()
         spool.seek(0)
-        # If nothing in the export has the picked name, any field that hints at a person may be the one that was meant.
+        # If nothing in the export has the picked name, any field that hints at a user may be the one that was meant.
         is_name_known = bool(self._owner_fields) or any(map(self._is_wanted, self._named_accounts))
 
         while spool.tell() < end:
@@ -124,7 +142,7 @@ class Owners:
     def _is_picked(self, name: str) -> bool:
         return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
-    def _collect_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
+    def _collect_hints(self, item: _OwnedItem) -> None:
         """For an item without an owner, record up to two example names per hint field."""
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
@@ -143,8 +161,8 @@ class Owners:
             bool(owner.address) and requested_name.casefold() == owner.address.casefold()
         )
 
-    def _find_only_person(self) -> Account | None:
-        """Return the person whose items were left out, if the export names nobody else so far."""
+    def _find_only_account(self) -> Account | None:
+        """Return the user whose items were left out, if the export names nobody else so far."""
         if not self._user or self._from_user or len(self._named_accounts) != 1:
             return None
         (owner,) = self._named_accounts
@@ -155,7 +173,7 @@ def _pickle_item(item: Item, owner: Account) -> bytes:
     try:
         return pickle.dumps(item)
     except RecursionError:
-        return pickle.dumps(Problem(f"left out 1 of user {_describe(owner)}: it is nested too deep"))
+        return pickle.dumps(Problem(f"left out 1 item of user {_describe(owner)}: it is nested too deeply"))
 
 
 def _describe(owner: Account) -> str:

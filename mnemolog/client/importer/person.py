@@ -1,4 +1,4 @@
-"""A person's export of mnemolog, as an item of an import."""
+"""A user's export of mnemolog, as an item of an import."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Find the project of a coding agent's transcript or note, so that no other project is given it.
+"""Find the project of a coding agent's transcript or memory file, so that no other project is given it.
 
-A transcript names its working folder. Claude Code's notes name nothing, but lie in `projects/NAME/memory`, where the
-name is the project's path with a dash for each character that is no letter or digit.
+A transcript names its working folder. Claude Code's memory files do not, but lie in `projects/NAME/memory`, where
+the name is the project's path with a dash for each character that is no letter or digit.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from itertools import chain, islice
 from pathlib import Path, PurePath, PureWindowsPath
 
 from mnemolog.client.importer.fields import Fields, as_dict, find_name
-from mnemolog.client.importer.files import NOTES, ExportFile, describe_file
+from mnemolog.client.importer.files import MARKDOWN, ExportFile, describe_file
 from mnemolog.client.importer.items import Project
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")
-_NOTES_FOLDER = "memory"
+_MEMORY_FOLDER = "memory"
 _FIRST_LINES = 50
 
 
@@ -44,13 +44,13 @@ class ClaudeFolders:
                 self._transcripts[folder].append(file)
 
     def is_working_file(self, file: ExportFile) -> bool:
-        """Tell whether a file is one that Claude Code keeps beside transcripts and notes, such as a tool's output."""
+        """Tell whether a file is one that Claude Code keeps for its own use, such as a tool's output."""
         if file.named or file.path.suffix == ".jsonl" or (folder := _find_claude_folder(file)) is None:
             return False
-        return file.path.suffix.lower() not in NOTES or not _locate(file).is_relative_to(folder / _NOTES_FOLDER)
+        return file.path.suffix.lower() not in MARKDOWN or not _locate(file).is_relative_to(folder / _MEMORY_FOLDER)
 
     def find_project(self, file: ExportFile) -> Project | None:
-        """Return the project of a note, if it is one of Claude Code."""
+        """Return the project of a memory file, if it is one of Claude Code."""
         if (folder := _find_claude_folder(file)) is None:
             return None
         if folder not in self._projects:
@@ -60,7 +60,8 @@ class ClaudeFolders:
     def _identify(self, folder: Path) -> Project:
         transcripts = self._transcripts[folder] or map(describe_file, filter(Path.is_file, folder.glob("*.jsonl")))
         working_folders = list(dict.fromkeys(filter(None, map(_read_working_folder, transcripts))))
-        # A transcript may have been moved here from another project. Claude Code also deletes old ones, but no notes.
+
+        # A transcript may have been moved here from another project. Claude Code also deletes old ones.
         matching = (path for path in working_folders if _flatten(path) == folder.name)
         on_disk = list(islice(_find_on_disk(Path(folder.anchor), folder.name), 2))
         if path := next(chain(matching, on_disk if len(on_disk) == 1 else [], working_folders), None):
@@ -99,11 +100,11 @@ def _locate(file: ExportFile) -> Path:
 def _find_claude_folder(file: ExportFile) -> Path | None:
     """Return the Claude Code project folder that contains a file.
 
-    A copy may be anywhere, and is recognized by its notes folder.
+    A copy may be anywhere, and is recognized by its memory folder.
     """
     path = _locate(file)
     for child, folder in zip((path, *path.parents), path.parents, strict=False):
-        if _FOLDER_NAME.fullmatch(folder.name) and (folder.parent.name == "projects" or child.name == _NOTES_FOLDER):
+        if _FOLDER_NAME.fullmatch(folder.name) and (folder.parent.name == "projects" or child.name == _MEMORY_FOLDER):
             return folder
     return None
 

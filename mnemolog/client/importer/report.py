@@ -24,8 +24,8 @@ class ImportReport:
     items got the time of the import. `expired` memories and `private` conversations are left out, as the export asks.
     `retired` memories are no longer in it. `failed` counts the `problems`; lists end after `MAX_LISTED` entries, but
     `notices` name every shared memory that was kept or had a pin.
-    Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
-    `projects` are the agents that the transcripts and notes of coding agents go to. `owners` are the users whose
+    Spaces, sessions and events are those of DataRobot's API, in a user's export of mnemolog.
+    `projects` are the agents that the transcripts and memories of coding agents go to. `owners` are the users whose
     items the export has, each with their agents. `unread_documents` counts the files of other formats by suffix.
     `drafts` are the shared pages that their site would not publish. `shared_columns` are the columns that reach
     prompts, by the file of each shared table.
@@ -114,15 +114,20 @@ class ImportReport:
         self.notices.append(f"the pinned {old} is retired; its pin moves to {new}")
 
     def add_project(self, project: Project) -> None:
-        """Name a project that gets transcripts or notes."""
+        """Name a project that gets transcripts or memories."""
         if project.agent in self.projects or len(self.projects) == MAX_LISTED:
             return
         self.projects.append(project.agent)
         if project.is_guessed:
             self.notices.append(
-                f"the folder of some transcripts or notes is not on this machine, so they go to {project.agent},"
-                " which no hook reads: import them again with the --agent of their project"
+                f"a project's folder is not on this machine, so its data goes to {project.agent}, which no hook reads."
+                " Import it again with the --agent of that project"
             )
+
+
+def format_count(number: int, noun: str) -> str:
+    """Return a number with a regular noun, such as "1 item" or "2,000 items"."""
+    return f"{number:,} {noun}" if number == 1 else f"{number:,} {noun}s"
 
 
 def quote(text: str) -> str:

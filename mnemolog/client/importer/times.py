@@ -43,7 +43,7 @@ def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
     except Malformed:
         raise
     except (ValueError, ArithmeticError, OSError):
-        message = f"the time {str(value)[:60]!r} cannot be read; write it like 2026-05-04T08:30:00+02:00"
+        message = f"cannot parse the timestamp {str(value)[:60]!r}. Use a format such as 2026-05-04T08:30:00+02:00"
         raise Malformed(message) from None
 
 
@@ -88,7 +88,7 @@ def _is_day_first(date_match: re.Match[str], *, given: bool | None) -> bool:
     first = int(date_match[1])
     second = int(date_match[3])
     if date_match[2] != "." and first != second and max(first, second) <= _MONTHS:
-        message = f"the date {date_match[0]} can be read in two ways; say --dates day-first or --dates month-first"
+        message = f"the date {date_match[0]} is ambiguous. Pass --dates day-first or --dates month-first"
         raise Malformed(message)
     return second <= _MONTHS
 

@@ -1,1 +1,1 @@
-"""Import a person's export."""
+"""Import a user's export."""

@@ -1,4 +1,4 @@
-"""An index of a person's stored entities, so that each part of an export resolves references without a full scan.
+"""An index of a user's stored entities, so that each part of an export resolves references without a full scan.
 
 1. A directory maps a fingerprint to the related ids. It holds no texts and no state: a planner reads the rows, and so
    sees changes and erasures.
@@ -24,7 +24,7 @@ from mnemolog.service.imports.ids import get_fingerprint
 _MAX_PASSES = 20
 _MAX_PEOPLE = 8
 _KEPT_SECONDS = 10.0
-"""The cache's lifetime: enough for the next part to arrive, but short, as the person may be erased meanwhile."""
+"""The cache's lifetime: enough for the next part to arrive, but short, as the user may be erased meanwhile."""
 
 
 def name_key(agent: str, key: str) -> str:
@@ -51,7 +51,7 @@ class Shelf:
 
 
 class Directory:
-    """The index of one person's entities. Each entity is indexed under its own id.
+    """The index of one user's entities. Each entity is indexed under its own id.
 
     Memories are also indexed under their lineage, piece and key, and messages under their pieces. A piece is named by
     its first message.
@@ -80,7 +80,7 @@ class Directory:
                 return
 
     async def read_spaces(self) -> None:
-        """Read the person's spaces with their sessions, and the sessions in which the person takes part."""
+        """Read the user's spaces with their sessions, and the sessions in which the user takes part."""
         async for trace in self._finder.scan_new(keys.traces(self._tenant, "user", self._user), self._bookmarks):
             identifier = own_id(trace["stream"])
             is_space = kind_of(trace["stream"]) == "space"
@@ -116,14 +116,14 @@ def _list_names(memory: MemoryRow) -> Iterator[str]:
 
 
 class Directories:
-    """A cache of the directories of people who are being imported. It belongs to one event loop."""
+    """A cache of the directories of users who are being imported. It belongs to one event loop."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[str, str], tuple[Directory, asyncio.TimerHandle]] = {}
 
     @contextmanager
     def use(self, finder: RecordFinder, tenant: str, user: str) -> Iterator[Directory]:
-        """Lend a person's directory for one part, then cache it. Concurrent imports get separate directories."""
+        """Lend a user's directory for one part, then cache it. Concurrent imports get separate directories."""
         person = tenant, user
         directory = self._take(person) or Directory(finder, tenant, user)
         yield directory

@@ -2,8 +2,8 @@
 
 1. A new id keeps the last bits of the exported id, its fingerprint. By the fingerprint, an import recognizes an entity
    that it stored before, even if that has changed since, or has come back through a third deployment.
-2. An exported reference resolves only to the person's own entities. If its target is gone, it becomes an unused id. So
-   a forged export can neither expose another person's message nor link to that person's memories.
+2. An exported reference resolves only to the user's own entities. If its target is gone, it becomes an unused id. So
+   a forged export can neither expose another user's message nor link to that user's memories.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def get_fingerprint(identifier: str) -> int:
 
 
 def is_imported_undo(undo_id: str) -> bool:
-    """Tell whether an undo came with an import. Releases up to 0.6.0 have not marked theirs."""
+    """Tell whether an undo came with an import. Releases up to 0.6.0 did not record that."""
     return undo_id.startswith(_IMPORTED_VERSION, _VERSION_PLACE)
 
 
@@ -56,10 +56,10 @@ class IdMaker:
 
 
 class OwnerIds:
-    """Translates the ids of one agent's data about the person."""
+    """Translates the ids of one agent's data about the user."""
 
     def __init__(self, tenant: str, agent: str, user: str, person_ids: dict[int, str]) -> None:
-        """`person_ids` is shared by the person's agents, and collects the ids of all of them by fingerprint."""
+        """`person_ids` is shared by the user's agents, and collects the ids of all of them by fingerprint."""
         self._person_ids = person_ids
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
@@ -103,7 +103,7 @@ class OwnerIds:
         return self._lineages.setdefault(get_fingerprint(exported), self.translate_id(exported))
 
     def translate_undo(self, exported: str) -> str:
-        """Return an undo id that is specific to this person, so that a reversal changes nobody else's data."""
+        """Return an undo id that is specific to this user, so that a reversal changes nobody else's data."""
         undo_id = self.translate_undo_unmarked(exported)
         return undo_id[:_VERSION_PLACE] + _IMPORTED_VERSION + undo_id[_VERSION_PLACE + 1 :]
 

@@ -27,7 +27,7 @@ class ImportRequest(RequestModel):
     export: PersonExport
     agent: Identifier | None = Field(default=None, description="the agent that gets all memories and messages")
     dry_run: bool = Field(default=False, description="only count")
-    taken_back: list[Id] = Field(default=[], description="from the result of the part before")
+    taken_back: list[Id] = Field(default=[], description="from the result of the previous part")
 
 
 class Imported(ResultModel):

@@ -1,6 +1,6 @@
 """Plan the import of memory spaces and sessions. Those already stored stay unchanged, apart from new events.
 
-A session in another person's space is imported into that space if it exists locally. Otherwise a placeholder space is
+A session in another user's space is imported into that space if it exists locally. Otherwise a placeholder space is
 created, owned by the caller.
 """
 
@@ -33,7 +33,7 @@ _EARLIER_LIMIT = STEP_LIMIT - 4
 
 
 class SpacePlanner:
-    """Plans the spaces and sessions of one person, who is imported under the name `user`."""
+    """Plans the spaces and sessions of one user, who is imported under the name `user`."""
 
     def __init__(self, ports: Ports, ctx: Context, user: str, export: PersonExport, plan: ImportPlan) -> None:
         self._ports = ports
@@ -78,6 +78,7 @@ class SpacePlanner:
         if identifier is not None:
             self._targets[row.id] = await self._locate_space(identifier)
             return
+
         slot = slot_of(tenant, user, key or str(get_fingerprint(row.id)))
         target = InSpace(space=self._id_maker.make_id(slot, row.id), user=user)
         label = f"memory space {row.id!r}"
@@ -102,27 +103,42 @@ class SpacePlanner:
     async def _plan_session(self, row: ExportedSession) -> None:
         """Plan a new session with its events, or only the events after a stored session's last event."""
         label = f"session {row.id!r}"
-        events = row.events
         if stored := self._stored_sessions.get(get_fingerprint(row.id)):
-            space, identifier = stored
-            target = await self._locate_space(space)
-            if target is None or await self._ports.queries.session(self._ctx.tenant, space, identifier) is None:
-                self._plan.kept += 1
-                return
-            last_page = await self._ports.queries.events(self._ctx.tenant, identifier, EventFilter(last=1))
-            events = [event for event in events if all(event.sequence > old["sequence"] for old in last_page.items)]
-        elif row.space is None:
-            self._plan.problems.append(f"{label}: left out {len(events):,} events, as it is another person's session")
+            await self._continue_session(row, *stored, label)
             return
-        elif opened := self._new_sessions.get(row.id) or await self._open_session(row, row.space, label):
-            target, identifier = self._new_sessions[row.id] = opened
-        else:
+        if row.space is None:
+            events = "1 event" if len(row.events) == 1 else f"{len(row.events):,} events"
+            self._plan.problems.append(f"{label}: left out {events}, because it is another user's session")
             return
+
+        opened = self._new_sessions.get(row.id) or await self._open_session(row, row.space, label)
+        if opened is None:
+            return
+        self._new_sessions[row.id] = opened
+
+        target, identifier = opened
+        await self._plan_events(target, identifier, row.events, label)
+        if row.extraction == "due":
+            self._add_write(target, identifier, [{"change": "due"}], label, None)
+
+    async def _continue_session(self, row: ExportedSession, space: str, identifier: str, label: str) -> None:
+        """Plan the events that a stored session lacks at its end. A session that was deleted here stays deleted."""
+        queries, tenant = self._ports.queries, self._ctx.tenant
+        target = await self._locate_space(space)
+        if target is None or await queries.session(tenant, space, identifier) is None:
+            self._plan.kept += 1
+            return
+
+        last_page = await queries.events(tenant, identifier, EventFilter(last=1))
+        events = [event for event in row.events if all(event.sequence > old["sequence"] for old in last_page.items)]
+        await self._plan_events(target, identifier, events, label)
+        if row.extraction == "due" and await self._may_become_due(space, identifier):
+            self._add_write(target, identifier, [{"change": "due"}], label, None)
+
+    async def _plan_events(self, target: InSpace, session: str, events: Sequence[ExportedEvent], label: str) -> None:
         for event in events:
             await asyncio.sleep(0)  # Yield to the event loop, so that other calls do not wait for a whole part.
-            self._plan_event(target, identifier, event, f"{label}, event {event.sequence}")
-        if row.extraction == "due" and (not stored or await self._may_become_due(*stored)):
-            self._add_write(target, identifier, [{"change": "due"}], label, None)
+            self._plan_event(target, session, event, f"{label}, event {event.sequence}")
 
     async def _may_become_due(self, space: str, identifier: str) -> bool:
         return "extraction_due" not in (await self._ports.queries.session(self._ctx.tenant, space, identifier) or {})
@@ -132,10 +148,13 @@ class SpacePlanner:
         if (target := await self._find_target(space)) is None:
             self._plan.kept += 1
             return None
+
         identifier = self._id_maker.make_id(slot_in(target.space), row.id)
         first_values, *changes = self._list_changes(row, _SESSION_FIELDS, label)
         first_values |= row.model_dump(include={"deduplication_key"}, exclude_none=True)
         facts = [{"change": "opened", "participants": [*map(self._rename, row.participants)], **first_values}]
+
+        # The last change gets the exported version, even if the export lacks earlier values.
         if row.version > 1 and not changes:
             changes = [{}]
         versions = [*range(2, len(changes) + 1), max(row.version, len(changes) + 1)]

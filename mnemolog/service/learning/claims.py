@@ -68,6 +68,6 @@ async def limit_wishes(
             continue
         room -= 1
         if room < 0:
-            _log.warning("a wish is not pinned, because its user has %d already; unpin or retire some", WISH_LIMIT)
+            _log.warning("cannot pin a wish: its user already has %d. Unpin or retire some", WISH_LIMIT)
             limited[position] = sentence._replace(kind="fact")
     return limited

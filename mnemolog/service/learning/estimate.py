@@ -13,7 +13,7 @@ from mnemolog.service.learning.stored_memories import SHORTLIST
 
 _BYTES_PER_TOKEN = 3.5
 _SENTENCES_PER_PIECE = 5
-"""The assumed maximum, with at most one per line of the person. The real number is not known beforehand."""
+"""The assumed maximum, with at most one per line of the user. The real number is not known beforehand."""
 _SENTENCE_TOKENS = 20
 
 
@@ -23,9 +23,12 @@ def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compa
     if not sentences:  # the model is not asked
         return 0
     reading = _measure(make_prompt(lines, instructions)) + sentences * _SENTENCE_TOKENS
+    if not compares:
+        return reading
+
     comparing = _measure(make_comparison({})) + sentences * SHORTLIST * _SENTENCE_TOKENS
     confirming = sentences * _measure(make_confirmation(IS_WHOLLY_OUTDATED, "", ""))
-    return reading + (comparing + confirming) * compares
+    return reading + comparing + confirming
 
 
 def _measure(prompt: Prompt) -> int:

@@ -21,7 +21,7 @@ _COMPARED_CHARACTERS = 1_000
 
 
 async def find_forgotten(stored: StoredMemories, comparer: Comparer, retraction: str, request: MessageRow) -> list[str]:
-    """Return the ids of the messages that `request` takes back, which a model has noted as `retraction`.
+    """Return the ids of the messages that `request` takes back, and that the sentence `retraction` names.
 
     Raises ModelUnavailable.
     """

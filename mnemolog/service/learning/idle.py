@@ -1,6 +1,6 @@
 """Learn from conversations that have been idle for a while.
 
-Only marked messages are read: those that were written, and not imported, while `MNEMOLOG_LEARN_AFTER` was set.
+Only those messages are read that were written, and not imported, while `MNEMOLOG_LEARN_AFTER` was set.
 """
 
 from __future__ import annotations
@@ -84,12 +84,13 @@ class IdleLearning:
         backoff = self._backoffs.setdefault(hash(conversation), Backoff())
         if backoff.is_waiting:
             return True
+
         try:
             await self._learn(conversation, before)
         except ServiceError as error:
             backoff.record_failure(error.retry_after or 0)
             _log.warning(
-                "learning from a conversation of %s has failed, and is retried in %d s: %s",
+                "cannot learn from a conversation of tenant %s; trying again in %d s: %s",
                 conversation.tenant,
                 backoff.seconds,
                 error,
@@ -107,22 +108,21 @@ class IdleLearning:
         )
         if not newest or newest[0]["created"] > before:
             return
+
         # A pending question waits until a reply accepts it, so its conversation backs off until it grows.
         unchanged = hash((conversation, newest[0]["id"]))
         if unchanged in self._backoffs and self._backoffs[unchanged].is_waiting:
             return
+
         ctx = Context(Principal(conversation.tenant, ACTOR))
         after = None
         target = Conversation(agent=conversation.agent, invoker=conversation.user, group=conversation.name)
         for _ in range(_MAX_PIECES):
-            learned = await self._learner.learn_piece(
-                ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after, Task()
-            )
+            learned = await self._learner.learn_piece(ctx, target, self._is_waiting, after, Task())
             if not learned.messages and after is None:
                 self._backoffs.setdefault(unchanged, Backoff()).record_failure()
             if (after := parse_cursor(learned.next)) is None:
                 return
 
-
-def _is_waiting(row: MessageRow) -> bool:
-    return "learn" in row and is_unread(row)
+    def _is_waiting(self, row: MessageRow) -> bool:
+        return "learn" in row and is_unread(row) and row.get("learner") in self._tags

@@ -50,20 +50,31 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
         ]
         outdated = [match.source for match in free if match.relation == "outdates"]
         outdated = sorted(outdated, key=_rank_for_lineage, reverse=True)[:TWIN_LIMIT]
-        repeats = (_check_repeat(match, sentence.kind, sentences) for match in free if match.relation != "outdates")
-        repeat = next(filter(None, repeats), None)
+        link = _choose_link(_find_repeat(free, sentence.kind, sentences), outdated)
 
-        if repeat and repeat.relation == "repeats":
-            links.append(_make_link(repeat.source, twins=outdated, repeats=True))
-        elif outdated:
-            links.append(_make_link(outdated[0], twins=outdated[1:], repeats=False))
-        elif repeat:
-            links.append(_make_link(repeat.source, twins=[], repeats=True) | Link(says_less=True))
-            merged.append(position)
-        else:
-            links.append(Link())
+        links.append(link)
         outdated_before += outdated
+        if link.get("says_less"):
+            merged.append(position)
     return links
+
+
+def _choose_link(repeat: Match | None, outdated: Sequence[Source]) -> Link:
+    """Link a sentence to what it repeats in full, else to what it outdates, else to what says more than it does."""
+    if repeat and repeat.relation == "repeats":
+        return _make_link(repeat.source, twins=outdated, repeats=True)
+    if outdated:
+        return _make_link(outdated[0], twins=outdated[1:], repeats=False)
+    if repeat:
+        return _make_link(repeat.source, twins=[], repeats=True) | Link(says_less=True)
+    return Link()
+
+
+def _find_repeat(matches: Sequence[Match], kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:
+    for match in matches:
+        if match.relation != "outdates" and (repeat := _check_repeat(match, kind, sentences)):
+            return repeat
+    return None
 
 
 def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:

@@ -17,9 +17,9 @@ INSTRUCTIONS_LENGTH = 4_000
 class EstimateRequest(ConversationName):
     """A conversation whose unread messages are to be learned."""
 
-    failed: bool = Field(default=False, description="also try the messages for which the model has failed before")
+    failed: bool = Field(default=False, description="also retry the messages on which the model failed")
     instructions: str = Field(
-        default="", max_length=INSTRUCTIONS_LENGTH, description="what else the model is to note, or to leave out"
+        default="", max_length=INSTRUCTIONS_LENGTH, description="extra instructions on what to learn or skip"
     )
 
 

@@ -3,8 +3,8 @@
 Every cost goes into the log, even that of an attempt that stored nothing. So all processes see the same sum, and the
 sum survives restarts and erasures.
 
-While others of the tenant are active, learning for a person stops once it has cost as much as the tenant has left. So
-one person takes at most half. Each learner counts this in memory, because the sum in the log must name nobody.
+While others of the tenant are active, learning for a user stops once it has cost as much as the tenant has left. So
+one user takes at most half. Each learner counts this in memory, because the sum in the log must name nobody.
 """
 
 from __future__ import annotations
@@ -66,9 +66,7 @@ class TokenBudget:
             spent = "this user's share of today's"
         else:
             return
-        detail = (
-            f"learning has spent {spent} {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); it continues after 00:00 UTC"
-        )
+        detail = f"learning has spent {spent} {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS). It resumes at 00:00 UTC"
         raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 
     @asynccontextmanager
@@ -115,5 +113,5 @@ class TokenBudget:
         try:
             await self._bus.send(Context(Principal(tenant, _ACTOR)), command)
         except ServiceError as error:
-            _log.warning("%d tokens of %s are not in the log yet: %s; they are recorded later", tokens, tenant, error)
+            _log.warning("cannot record token usage (%d) for tenant %s; will retry: %s", tokens, tenant, error)
             self._unlogged[tenant] += tokens

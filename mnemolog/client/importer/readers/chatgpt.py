@@ -1,4 +1,11 @@
-"""ChatGPT's `conversations.json`: each conversation is a tree of all edits, with the model's internal steps."""
+"""ChatGPT's `conversations.json`: each conversation is a tree of all edits, with the model's internal steps.
+
+For example:
+
+    {"title": "Tea", "current_node": "b", "mapping": {
+        "a": {"parent": null, "message": {"author": {"role": "user"}, "content": {"parts": ["Hi"]}}},
+        "b": {"parent": "a", "message": {"author": {"role": "assistant"}, "content": {"parts": ["Hello"]}}}}}
+"""
 
 from __future__ import annotations
 
@@ -22,7 +29,8 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _VISIBLE = (None, "text", "multimodal_text")
-_MARK = re.compile("( ?)\ue200([^\ue200\ue201]*)\ue201")
+_WIDGET = re.compile("( ?)\ue200([^\ue200\ue201]*)\ue201")
+"""A citation, entity or link within an answer. Private-use characters enclose it, and separate its arguments."""
 _LEFTOVER = re.compile(
     " ?【[^【】†]{1,40}†[^【】]*】|[\ue200-\ue206]|:contentReference\\[oaicite:\\d+\\]\\{index=\\d+\\}"
 )
@@ -34,17 +42,23 @@ def accepts(record: Fields) -> bool:
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the branch that was shown last, unless the person has asked ChatGPT not to remember the conversation."""
+    """Yield the branch that was shown last, unless the user has asked ChatGPT not to remember the conversation."""
     if record.get("is_do_not_remember") or record.get("is_temporary_chat"):
         return iter([Skipped(cause="private")])
-    nodes = {name: as_dict(node) for name, node in record["mapping"].items()}
+
+    nodes: dict[str, Fields] = {name: as_dict(node) for name, node in record["mapping"].items()}
     leaf_id = find_name(record, "current_node")
     if leaf_id not in nodes:
-        parents = {find_name(node, "parent") for node in nodes.values()}
-        leaves = [name for name in reversed(nodes) if name not in parents]
-        leaf_id = max(leaves, key=lambda name: source.find_time(as_dict(nodes[name].get("message"))) or "", default="")
+        leaf_id = _find_latest_leaf(nodes, source)
+
     messages = [as_dict(node["message"]) for node in trace_branch(nodes, leaf_id, "parent") if node.get("message")]
     return build_chat(record, [_parse_visible(message, source) for message in messages], source)
+
+
+def _find_latest_leaf(nodes: dict[str, Fields], source: Source) -> str:
+    parents = {find_name(node, "parent") for node in nodes.values()}
+    leaves = [name for name in reversed(nodes) if name not in parents]
+    return max(leaves, key=lambda name: source.find_time(as_dict(nodes[name].get("message"))) or "", default="")
 
 
 def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped:
@@ -55,19 +69,19 @@ def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped
         and as_dict(message.get("content")).get("content_type") in _VISIBLE
         and not as_dict(message.get("metadata")).get("is_visually_hidden_from_conversation")
     )
-    return parse_message(message, source, _remove_marks) if is_visible else Skipped()
+    return parse_message(message, source, _remove_widgets) if is_visible else Skipped()
 
 
-def _remove_marks(text: str) -> str:
+def _remove_widgets(text: str) -> str:
     if text.isascii() and "oaicite" not in text:
         return text
-    return _LEFTOVER.sub("", _MARK.sub(_render_mark, text))
+    return _LEFTOVER.sub("", _WIDGET.sub(_render_widget, text))
 
 
-def _render_mark(mark: re.Match[str]) -> str:
-    """Return the words that were shown for a mark: an entity's name, a link's title, nothing for a citation."""
-    kind, argument, *_ = f"{mark[2]}\ue202".split("\ue202")
+def _render_widget(widget: re.Match[str]) -> str:
+    """Return the words that were shown for a widget: an entity's name, a link's title, nothing for a citation."""
+    kind, argument, *_ = f"{widget[2]}\ue202".split("\ue202")
     if kind.endswith("entity"):
         with suppress(ValueError, IndexError):
-            return mark[1] + extract_text(as_list(json.loads(argument))[1])
-    return mark[1] + argument if kind in {"url", "link_title", "video"} else ""
+            return widget[1] + extract_text(as_list(json.loads(argument))[1])
+    return widget[1] + argument if kind in {"url", "link_title", "video"} else ""

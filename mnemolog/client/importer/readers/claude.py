@@ -1,6 +1,12 @@
 """Claude's export: `conversations.json` with all branches of each chat, and `memories.json`.
 
 A team can only export all its members at once. `users.json` lists them.
+
+For example:
+
+    {"uuid": "c1", "name": "Tea", "account": {"uuid": "u1"},
+     "chat_messages": [{"uuid": "b", "parent_message_uuid": "a", "sender": "human", "text": "Hi"}]}
+    {"account_uuid": "u1", "conversations_memory": "Likes tea."}
 """
 
 from __future__ import annotations
@@ -47,13 +53,14 @@ def read_addresses(users: Iterable[object]) -> dict[str, str]:
 def _read_chat(record: Fields, source: Source) -> Iterator[Item]:
     messages: list[Fields] = [as_dict(message) for message in as_list(record.get("chat_messages"))]
     nodes = {find_name(message, "uuid"): message for message in messages}
-    if all(find_name(message, _PARENT) for message in messages[1:]) and any(
-        find_name(message, _PARENT) in nodes for message in messages
-    ):
+    parents = [find_name(message, _PARENT) for message in messages]
+
+    is_tree = all(parents[1:]) and not nodes.keys().isdisjoint(parents)
+    if is_tree:
         leaf_id = find_name(record, "current_leaf_message_uuid")
         if leaf_id not in nodes:
-            parents = {find_name(message, _PARENT) for message in messages}
-            leaf_id = max(reversed(nodes), key=lambda name: (name not in parents, source.find_time(nodes[name]) or ""))
+            leaves = nodes.keys() - parents
+            leaf_id = max(reversed(nodes), key=lambda name: (name in leaves, source.find_time(nodes[name]) or ""))
         messages = trace_branch(nodes, leaf_id, _PARENT)
     yield from build_chat(record, [_parse_with_attachments(message, source) for message in messages], source)
 

@@ -1,14 +1,20 @@
 """Claude Code's transcripts in `~/.claude/projects`: a line for each step, linked to the step before it.
 
-The person types more than prompts: words while Claude works, arguments of commands, answers to questions, and reasons
+The user types more than prompts: words while Claude works, arguments of commands, answers to questions, and reasons
 for refusing a step. Each has its own form.
+
+For example:
+
+    {"type": "user", "sessionId": "s", "uuid": "a", "parentUuid": null, "message": {"role": "user", "content": "Hi"}}
+    {"type": "queue-operation", "sessionId": "s", "operation": "enqueue", "content": "Use tabs."}
+    {"type": "attachment", "uuid": "b", "attachment": {"type": "queued_command", "prompt": "Use tabs."}}
 """
 
 from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from mnemolog.client.importer.fields import (
     Fields,
@@ -48,44 +54,61 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield what the person typed and read in each session, without what they have rewound."""
+    """Yield what the user typed and read in each session, without what they have rewound."""
     sessions: dict[str, list[Fields]] = {}
     for row in rows:
         if row.get("type") == _REQUEST_COPY:
             continue
         if ("message" in row or "uuid" in row or row.get("type") == _QUEUE) and not row.get("isSidechain"):
             sessions.setdefault(find_name(row, "sessionId"), []).append(row)
+
     title = next((find_name(row, field) for field in _TITLES for row in reversed(rows) if field in row), "")
     for name, steps in sessions.items():
         yield from build_transcript({"id": name, "title": title}, list(_parse_current(steps, source)), source)
 
 
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
-    """Yield the messages and asides of a session's steps, without the branches that the person has rewound."""
+    """Yield the messages and asides of a session's steps, without the branches that the user has rewound."""
     parsed = [_parse_step(step, source) for step in steps]
-    # Parallel tools fork the tree, too. Only a second prompt at the same step ends a branch.
-    prompts = [
-        index for index, message in enumerate(parsed) if isinstance(message, ExportedMessage) and message.role == "user"
-    ]
-    last_prompts = {find_name(steps[index], "parentUuid"): index for index in prompts}
-    replaced_prompts = set(prompts).difference(last_prompts.values())
-
     interjections = _find_interjections(steps)
-    rewound_ids: set[str] = set()
-    is_rewound = False
-    for step_index, (step, message) in enumerate(zip(steps, parsed, strict=True)):
-        if step.get("type") != _QUEUE:  # The queue is outside the tree, and shares the fate of the step before it.
-            parent = find_name(step, "parentUuid")
-            is_rewound = bool(parent) and (parent in rewound_ids or step_index in replaced_prompts)
-        if is_rewound:
-            rewound_ids.add(find_name(step, "uuid"))
-            continue
 
-        asides = [("user", interjections[step_index])] if step_index in interjections else list(_find_asides(step))
+    for index in _list_current(steps, _find_replaced_prompts(steps, parsed)):
+        step, message = steps[index], parsed[index]
+        asides = [("user", interjections[index])] if index in interjections else list(_find_asides(step))
         for role, text in asides:
             yield _parse_speech({"role": role, "text": text}, step, source)
         if isinstance(message, ExportedMessage) or not asides:
             yield message
+
+
+def _find_replaced_prompts(steps: Sequence[Fields], parsed: Sequence[ExportedMessage | Skipped]) -> set[int]:
+    """Return the indexes of the prompts that a later prompt at the same step has replaced.
+
+    Parallel tools fork the tree, too, so only a second prompt ends a branch.
+    """
+    replaced = set()
+    latest_by_parent: dict[str, int] = {}
+    for index, message in enumerate(parsed):
+        if isinstance(message, ExportedMessage) and message.role == "user":
+            parent = find_name(steps[index], "parentUuid")
+            if parent in latest_by_parent:
+                replaced.add(latest_by_parent[parent])
+            latest_by_parent[parent] = index
+    return replaced
+
+
+def _list_current(steps: Sequence[Fields], replaced_prompts: set[int]) -> Iterator[int]:
+    """Yield the indexes of the steps that are neither replaced prompts nor their descendants."""
+    rewound_ids: set[str] = set()
+    is_rewound = False
+    for index, step in enumerate(steps):
+        if step.get("type") != _QUEUE:  # The queue is outside the tree, and shares the fate of the step before it.
+            parent = find_name(step, "parentUuid")
+            is_rewound = bool(parent) and (parent in rewound_ids or index in replaced_prompts)
+        if is_rewound:
+            rewound_ids.add(find_name(step, "uuid"))
+        else:
+            yield index
 
 
 def _parse_step(step: Fields, source: Source) -> ExportedMessage | Skipped:
@@ -116,11 +139,17 @@ def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
         if part.get("is_error") and (refusal := _REFUSAL.match(extract_text(part.get("content")))):
             yield "user", refusal[1]
 
-    tool_result = as_dict(step.get("toolUseResult"))
-    for question, answer in as_dict(tool_result.get("answers") if "questions" in tool_result else None).items():
-        notes = as_dict(as_dict(tool_result.get("annotations")).get(question)).get("notes")
+    yield from _list_answers(as_dict(step.get("toolUseResult")))
+
+
+def _list_answers(tool_result: Fields) -> Iterator[tuple[str, str]]:
+    """Yield each question that Claude has asked with a tool, and its answer: `{"answers": {"Which port?": "80"}}`."""
+    if "questions" not in tool_result:
+        return
+    for question, answer in as_dict(tool_result.get("answers")).items():
+        remark = as_dict(as_dict(tool_result.get("annotations")).get(question)).get("notes")
         yield "assistant", question
-        yield "user", extract_text([answer, notes])
+        yield "user", extract_text([answer, remark])
 
 
 def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
@@ -132,17 +161,22 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
         if step.get("operation") == "enqueue" and extract_typed(text):
             queued[index] = text
             recent.append(index)
-        elif step.get("preventContinuation") and recent:  # A hook has blocked the prompt, and its notice may quote it.
-            blocked = [place for place in recent if queued[place] in text] or [recent[-1]]
-            for place in blocked:
-                recent.remove(place)
-                del queued[place]
-        elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):
-            # The person has taken a text back to edit it, or it has become a step, perhaps joined with others.
-            lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
-            candidates = [place for place in recent if len(queued[place]) < len(lines)]
-            for place in [place for place in candidates if f"\n{queued[place]}\n" in lines]:
+        elif recent:
+            for place in _find_dequeued(step, text, {place: queued[place] for place in recent}):
                 recent.remove(place)
                 del queued[place]
 
     return {place: text for place, text in queued.items() if not _BARE_COMMAND.fullmatch(text)}
+
+
+def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
+    """Return the indexes of the `waiting` prompts that a step with this text takes out of the queue."""
+    if step.get("preventContinuation"):  # A hook has blocked a prompt: the one that it quotes, or else the latest.
+        quoted = [index for index, prompt in waiting.items() if prompt in text]
+        return quoted or [max(waiting)]
+
+    if step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system"):
+        # The user has taken a prompt back to edit it, or it has become a step, perhaps joined with others.
+        lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
+        return [index for index, prompt in waiting.items() if len(prompt) < len(lines) and f"\n{prompt}\n" in lines]
+    return []

@@ -1,7 +1,13 @@
 """Codex's transcripts in `~/.codex/sessions`.
 
-Each message appears twice: in an event, as the person saw it, and as model input, mixed with injected text. The reader
+Each message appears twice: in an event, as the user saw it, and as model input, mixed with injected text. The reader
 uses the events. Transcripts of early versions have no events.
+
+For example:
+
+    {"type": "session_meta", "payload": {"id": "s", "cwd": "/home/ann/shop"}}
+    {"type": "response_item", "payload": {"type": "message", "role": "user", "content": [{"text": "Hi"}]}}
+    {"type": "event_msg", "payload": {"type": "user_message", "message": "Hi"}}
 """
 
 from __future__ import annotations
@@ -37,7 +43,7 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield what the person typed and read, without the turns that they have rolled back."""
+    """Yield what the user typed and read, without the turns that they have rolled back."""
     header = _find_payload(rows[0])
     if "subagent" in as_dict(header.get("source")):  # Its prompts are another agent's.
         yield Skipped(len(rows), cause="subagent")
@@ -75,4 +81,5 @@ def _extract_speech(payload: Fields, role: str) -> str:
 def _roll_back(messages: list[ExportedMessage], turns: object) -> None:
     remaining_turns = turns if isinstance(turns, int) else 0
     while remaining_turns > 0 and messages:
-        remaining_turns -= messages.pop().role == "user"
+        if messages.pop().role == "user":
+            remaining_turns -= 1

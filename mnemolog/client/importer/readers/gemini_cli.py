@@ -1,4 +1,12 @@
-"""Gemini CLI's sessions in `~/.gemini/tmp`: one object with all messages, or a header and a line for each change."""
+"""Gemini CLI's sessions in `~/.gemini/tmp`: one object with all messages, or a header and a line for each change.
+
+For example:
+
+    {"sessionId": "s", "projectHash": "9f2c", "startTime": "2026-05-04T08:30:00Z"}
+    {"id": "a", "type": "user", "content": [{"text": "Hi"}]}
+    {"$set": {"summary": "Tea"}}
+    {"$rewindTo": "a"}
+"""
 
 from __future__ import annotations
 
@@ -37,7 +45,7 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield each session as the person saw it."""
+    """Yield each session as the user saw it."""
     starts = [number for number, row in enumerate(rows) if begins(row)]
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
         header, messages = _replay(rows[start:end])
@@ -73,7 +81,7 @@ def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
 
 
 class _Transcript:
-    """The messages that the person saw, by their ids, while Gemini CLI rewrites the history of its model."""
+    """The messages that the user saw, by their ids, while Gemini CLI rewrites the history of its model."""
 
     def __init__(self) -> None:
         self.messages: dict[str, Fields] = {}

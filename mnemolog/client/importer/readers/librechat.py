@@ -1,4 +1,10 @@
-"""LibreChat's export of a conversation: a list or a tree of messages, whose senders have any names."""
+"""LibreChat's export of a conversation: a list or a tree of messages, whose senders have any names.
+
+For example:
+
+    {"conversationId": "c1", "title": "Tea", "messagesTree": [
+        {"messageId": "b", "parentMessageId": "a", "isCreatedByUser": true, "text": "Hi", "children": []}]}
+"""
 
 from __future__ import annotations
 
@@ -29,13 +35,15 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the branch that was written last."""
     messages = list(_flatten(_list_roots(record)))
     user = next(filter(None, (find_name(message, "user") for message in (record, *messages))), "")
+
     nodes = {find_name(message, "messageId"): message for message in messages}
     parents = {find_name(message, _PARENT) for message in messages}
     if "" not in nodes and not parents.isdisjoint(nodes):
         leaves = [name for name in reversed(nodes) if name not in parents]
-        # A message without a time was written after the page had loaded the others.
+        # A message without a time was written after the page had loaded the others. "~" sorts after any digit.
         leaf_id = max(leaves, key=lambda name: source.find_time(nodes[name]) or "~", default="")
         messages = trace_branch(nodes, leaf_id, _PARENT)
+
     header = {"id": record.get("conversationId"), "title": record.get("title"), "user": user}
     return build_chat(header, [_parse_visible(message, source) for message in messages], source)
 

@@ -1,4 +1,4 @@
-"""Notes in Markdown, such as `MEMORY.md`: each paragraph and each item of a list is a memory.
+"""A Markdown file, such as `MEMORY.md`: each paragraph and each item of a list is a memory.
 
 A memory is recalled alone, so its text begins with its headings and with the line that introduces its list.
 """
@@ -15,7 +15,9 @@ from operator import attrgetter
 from mnemolog.client.importer.fields import hash_text, make_hasher
 from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 
-_HEADING = re.compile(r"(#{1,6})\s+(.*)|\*\*([^*]+)\*\*:?$")
+_HEADING = re.compile(r"(#{1,6})\s+(.*)")
+_BOLD_LABEL = re.compile(r"\*\*([^*]+)\*\*(:?)$")
+"""`**Work**` or `**Work**:` alone on a line, which counts as the lowest heading."""
 _UNDERLINE = re.compile(r"(={3,}|-{3,})$")
 _BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")
 _LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")
@@ -24,7 +26,7 @@ _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]
 _CLOSING_HASHES = re.compile(r" #{1,6}$")
 _FIELD = re.compile(r"[\w-]+:")
 _BOLD_LEVEL = 7
-_STATEMENT_WORDS = 3
+_SENTENCE_WORDS = 3
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
@@ -34,7 +36,7 @@ _LONGEST_HEADING_CHARACTERS = 1_000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Section:
-    """The headings above some blocks, by level. `name` is the latest heading, which is part of a note's former key."""
+    """The headings above some blocks, by level. `name` is the latest heading, and part of a memory's former key."""
 
     headings: dict[int, str] = field(default_factory=dict)
     name: str = ""
@@ -67,6 +69,10 @@ class _Block:
     def text(self) -> str:
         return "\n".join(self.lines).strip()
 
+    def is_underlined_by(self, line: str) -> bool:
+        """Tell whether a line of `===` or `---` makes this block a heading."""
+        return not self.is_item and len(self.lines) == 1 and bool(_UNDERLINE.match(line))
+
     def find_lead(self, following: _Block) -> str:
         """Return the words with which this block introduces the next one, if it does."""
         if self.is_item or following.section is not self.section:
@@ -82,20 +88,23 @@ class _Block:
             return lead[-_LONGEST_LEAD_CHARACTERS:]
 
         # A sentence such as "Never give her these." decides what its list means. Without its full stop, the lead
-        # differs from the paragraph, which so stays a note of its own.
+        # differs from the paragraph, which so stays a memory of its own.
         sentence = _SENTENCE_GAP.split(lead)[-1][-_LONGEST_LEAD_CHARACTERS:-1]
-        return sentence if len(sentence.split()) >= _STATEMENT_WORDS or not sentence.isascii() else ""
+        return sentence if len(sentence.split()) >= _SENTENCE_WORDS or not sentence.isascii() else ""
 
 
 def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
-    """Yield the notes, each keyed by a hash of its text. `origin` distinguishes files with the same `name`."""
-    # Cache the work per heading, so that a long heading is not processed again for each note under it.
+    """Yield the memories, each keyed by a hash of its text. `origin` distinguishes files with the same `name`."""
+    # Cache the work per heading, so that a long heading is not processed again for each memory under it.
     shorten_heading = lru_cache(2 * _BOLD_LEVEL)(_shorten_heading)
     get_hasher = lru_cache(1)(make_hasher)
-    for block, lead in _attach_leads(_settle_sections(_split_blocks(_mark_code(_skip_front_matter(lines))))):
+
+    blocks = _split_blocks(_flag_code(_skip_front_matter(lines)))
+    for block, lead in _attach_leads(_settle_sections(blocks)):
         headings = [shorten_heading(heading) for heading in block.section.headings.values()]
         labels = [label.rstrip(" :\uff1a")[:_LONGEST_LEAD_CHARACTERS] for label in (*headings, lead) if label]
         text = f"{' / '.join(labels)}: {block.text}" if labels else block.text
+
         section = headings[-1].removesuffix(":") if headings else ""
         metadata = {"source": name, ORIGIN: hash_text(origin or name)} | ({"section": section} if section else {})
         former_key = f"notes/{get_hasher(block.section.name)(block.text)}"
@@ -103,8 +112,8 @@ def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[Ex
 
 
 def read_mdx_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
-    """Yield the notes of a page in MDX. They are the units of a handbook, whose reader knows components."""
-    from mnemolog.client.importer.readers.handbook import parse_page  # No other notes pay for the parser.
+    """Yield the memories of a page in MDX. They are the units of a handbook, whose reader knows components."""
+    from mnemolog.client.importer.readers.handbook import parse_page  # No other import pays for the parser.
 
     for unit in parse_page(lines, is_mdx=True, by_paragraph=True).units:
         key = f"notes/{hash_text(unit.text)}"
@@ -113,24 +122,24 @@ def read_mdx_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterato
         yield ExportedMemory(key, unit.text, metadata=metadata, former_key=key)
 
 
-def hide_comments(notes: Iterable[ExportedMemory], lines: Sequence[str]) -> Iterator[ExportedMemory]:
-    """Yield a page's notes without the page's comments, of which one may span several notes."""
-    from mnemolog.client.importer.markup.blocks import remove_comments  # No other notes pay for the parser.
+def hide_comments(memories: Iterable[ExportedMemory], lines: Sequence[str]) -> Iterator[ExportedMemory]:
+    """Yield a page's memories without the page's comments, of which one may span several memories."""
+    from mnemolog.client.importer.markup.blocks import remove_comments  # No other import pays for the parser.
 
     visible = remove_comments("\n".join(map(str.rstrip, lines)))
-    visible_keys = {note.key for note in read_notes(visible.text.split("\n"), "")}
+    visible_keys = {memory.key for memory in read_notes(visible.text.split("\n"), "")}
     hidden_lines = {_LINE_START.sub("", line).rstrip(":") for text in visible.comments for line in text.split("\n")}
     longest_first = sorted(hidden_lines, key=len, reverse=True)
 
-    for note in notes:
-        text = note.text
-        if visible.comments and note.key not in visible_keys:
+    for memory in memories:
+        text = memory.text
+        if visible.comments and memory.key not in visible_keys:
             for hidden in (*visible.comments, *longest_first):
                 text = text.replace(hidden, "")
-        if text == note.text:
-            yield note
-        elif any(map(str.isalpha, text.split(f"{note.metadata.get('section')}: ", 1)[-1])):
-            yield replace(note, text=text.strip())
+        if text == memory.text:
+            yield memory
+        elif any(map(str.isalpha, text.split(f"{memory.metadata.get('section')}: ", 1)[-1])):
+            yield replace(memory, text=text.strip())
 
 
 def _shorten_heading(heading: str) -> str:
@@ -168,7 +177,7 @@ def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
     yield from rest
 
 
-def _mark_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
+def _flag_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
     """Yield each line, and whether it belongs to a fenced block of code. HTML comments become empty lines."""
     fence = ""
     comment: list[str] = []
@@ -199,26 +208,17 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
             after_gap = True
             continue
 
-        # What is indented after an empty line still belongs to its item.
-        continues = not after_gap or (block.is_item and line[0].isspace())
-        heading = None if is_code else _HEADING.match(line)
-        bullet = None if is_code else _BULLET.match(line)
-
-        if heading:
+        next_block = None if is_code else _begin_block(line, block.section, after_gap=after_gap)
+        if not is_code and not after_gap and block.is_underlined_by(line):
+            level = 1 if line.startswith("=") else 2
+            block = _Block(block.section.open(level, block.text, block.text))
+        elif next_block is not None:
             yield block
-            name = heading[2] or heading[3] or ""
-            colon = ":" if heading[3] and line.endswith(":") else ""
-            block = _Block(block.section.open(len(heading[1] or "") or _BOLD_LEVEL, name + colon, name))
-        elif continues and not is_code and not block.is_item and len(block.lines) == 1 and _UNDERLINE.match(line):
-            block = _Block(block.section.open(1 if line[0] == "=" else 2, block.text, block.text))
-        elif bullet:
-            yield block
-            block = _Block(block.section, is_item=True, attached=not after_gap, lines=[line[bullet.end() :]])
-        elif not is_code and _RULE.match(line):
-            yield block
-            block = _Block(block.section)
-        elif continues:
-            block.lines += ["", line] if after_gap else [line]
+            block = next_block
+        elif not after_gap:
+            block.lines.append(line)
+        elif block.is_item and line[0].isspace():  # What is indented after an empty line still belongs to its item.
+            block.lines += ["", line]
         else:
             yield block
             block = _Block(block.section, lines=[line])
@@ -226,23 +226,36 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
     yield block
 
 
+def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | None:
+    """Return the block that a heading, a bold label, a bullet or a rule begins, or None for any other line."""
+    if heading := _HEADING.match(line):
+        hashes, name = heading.groups()
+        return _Block(section.open(len(hashes), name, name))
+    if label := _BOLD_LABEL.match(line):
+        name, colon = label.groups()
+        return _Block(section.open(_BOLD_LEVEL, name + colon, name))
+    if bullet := _BULLET.match(line):
+        return _Block(section, is_item=True, attached=not after_gap, lines=[line[bullet.end() :]])
+    return _Block(section) if _RULE.match(line) else None
+
+
 def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield the blocks that have text, and the headings that are statements with nothing under them."""
+    """Yield the blocks that have text, and the headings that are sentences with nothing under them."""
     bare = _Section()
     for section, members in groupby(blocks, key=attrgetter("section")):
         if section.level <= bare.level:
-            yield from _recover_statement(bare)
+            yield from _recover_sentence(bare)
         bare = section
         for block in _end_bold_label(section, (block for block in members if block.text)):
             bare = _Section()
             yield block
-    yield from _recover_statement(bare)
+    yield from _recover_sentence(bare)
 
 
-def _recover_statement(bare: _Section) -> Iterator[_Block]:
+def _recover_sentence(bare: _Section) -> Iterator[_Block]:
     heading = bare.headings.get(bare.level, "")
-    is_statement = heading.endswith(_SENTENCE_ENDS) or len(heading.split()) >= _STATEMENT_WORDS
-    if bare.level > 1 and is_statement and not heading.endswith(_COLONS):
+    is_sentence = heading.endswith(_SENTENCE_ENDS) or len(heading.split()) >= _SENTENCE_WORDS
+    if bare.level > 1 and is_sentence and not heading.endswith(_COLONS):
         yield _Block(bare.close(), lines=[heading])
 
 

@@ -1,4 +1,10 @@
-"""The `memory.jsonl` of MCP's reference server: entities with observations, and relations between them."""
+"""The `memory.jsonl` of MCP's reference server: entities with observations, and relations between them.
+
+For example:
+
+    {"type": "entity", "name": "Ann", "entityType": "person", "observations": ["Likes tea"]}
+    {"type": "relation", "from": "Ann", "to": "Acme", "relationType": "works_at"}
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Memories of Mem0 and of its OpenMemory, and rows of a table that look like them."""
+"""Memories of Mem0 and of its OpenMemory, and rows of a table that look like them.
+
+For example:
+
+    {"id": "m1", "memory": "Likes tea", "user_id": "ann", "categories": ["food"]}
+    {"user": {"id": "u1", "user_id": "ann"}, "memories": [{"content": "Likes tea", "state": "active"}]}
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Plain messages with a role and a text: in OpenAI's `messages`, ShareGPT's `conversations`, or one in each row."""
+"""Plain messages with a role and a text: in OpenAI's `messages`, ShareGPT's `conversations`, or one in each row.
+
+For example:
+
+    {"messages": [{"role": "user", "content": "Hi"}]}
+    {"conversations": [{"from": "human", "value": "Hi"}]}
+    {"conversation_id": "c1", "role": "user", "content": "Hi"}
+"""
 
 from __future__ import annotations
 
@@ -29,19 +36,28 @@ def accepts(record: Fields) -> bool:
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the conversation. If its messages name several people, each gets their own part."""
+    """Yield the conversation. If its messages name several users, each gets their own part."""
+    turns = [as_dict(turn) for turn in _find_turns(record) or as_list(record.get("messages"))]
+
     parts: dict[str, list[ExportedMessage | Skipped]] = {}
     hints: dict[str, set[OwnerHint]] = {}
-    turns = [as_dict(turn) for turn in _find_turns(record) or as_list(record.get("messages"))]
-    user, *owners = _find_owners([record, *turns])
-    speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
-    user = user or next(filter(None, (*speakers, *owners)), "")
-    for turn, speaker, owner in zip(turns, speakers, owners, strict=True):
-        user = speaker or user  # an answer that names nobody belongs to the person who asked
-        parts.setdefault(owner or user, []).append(parse_message(turn, source))
-        hints.setdefault(owner or user, set()).update(find_owner_hints(turn))
+    for turn, user in zip(turns, _assign_turns(record, turns), strict=True):
+        parts.setdefault(user, []).append(parse_message(turn, source))
+        hints.setdefault(user, set()).update(find_owner_hints(turn))
+
     for user, messages in parts.items():
         yield from add_owner_hints(build_chat({**record, "user_id": user}, messages, source), frozenset(hints[user]))
+
+
+def _assign_turns(record: Fields, turns: Sequence[Fields]) -> Iterator[str]:
+    """Yield each turn's user. A turn that names nobody belongs to the user who spoke last."""
+    record_owner, *owners = _find_owners([record, *turns])
+    speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
+
+    last_speaker = next(filter(None, (record_owner, *speakers, *owners)), "")
+    for speaker, owner in zip(speakers, owners, strict=True):
+        last_speaker = speaker or last_speaker
+        yield owner or last_speaker
 
 
 def find_chat(record: Fields) -> str | None:

@@ -1,4 +1,10 @@
-"""Open WebUI's export: each chat is a tree of all edits. An administrator's export has the chats of all accounts."""
+"""Open WebUI's export: each chat is a tree of all edits. An administrator's export has the chats of all accounts.
+
+For example:
+
+    {"id": "c1", "user_id": "u1", "chat": {"title": "Tea", "history": {
+        "currentId": "a", "messages": {"a": {"parentId": null, "role": "user", "content": "Hi"}}}}}
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""mnemolog's own output: a person's export, and the memories that `mnemolog list --json` prints."""
+"""mnemolog's own output: a user's export, and the memories that `mnemolog list --json` prints."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def accepts(record: Fields) -> bool:
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the person's data. Raises Malformed."""
+    """Yield the user's data. Raises Malformed."""
     del source
     if "text" in record:
         memory = {name: value for name, value in record.items() if value} | {"content": record["text"]}

@@ -496,7 +496,7 @@ def test_a_team_is_known_by_rarer_fields_too(memory, user, read, name, export):
 def test_a_column_that_seems_to_name_several_people_gets_a_notice(read, name, export, column):
     report = import_items(None, read(export, name), user="anna")
     (notice,) = report.notices
-    assert notice.startswith(f"{column!r} seems to name several people, such as 'ann")
+    assert notice.startswith(f"{column!r} seems to name several users, such as 'ann")
     assert "'zed" in notice
     assert (report.new_memories + report.new_messages, report.problems) == (2, [])
 
@@ -513,7 +513,7 @@ def test_a_column_that_seems_to_name_several_people_gets_a_notice(read, name, ex
 def test_from_user_picks_a_person_by_any_column_that_has_the_name(memory, user, read, export, texts):
     report = import_items(memory, read(export, "notes.csv"), user=user, from_user="ann")
     assert [entry.text for entry in memory.list(user=user)] == texts
-    assert report.problems[-1].startswith("left out 1 of user 'zed'")
+    assert report.problems[-1].startswith("left out 1 item of user 'zed'")
 
 
 @pytest.mark.parametrize(
@@ -570,7 +570,7 @@ def test_an_empty_notes_file_is_a_problem_only_if_it_retires_nothing(memory, use
 
 def test_names_that_differ_only_in_case_get_a_warning(read):
     report = import_items(None, read([{"memory": "Tea", "user": name} for name in ("Ann", "ann", "bob")]))
-    assert report.notices == ["'Ann' and 'ann' differ only in case, and count as different people"]
+    assert report.notices == ["'Ann' and 'ann' differ only in case, and count as different users"]
 
 
 @pytest.mark.parametrize("from_user", [None, "id-ann", "Ann@example.org"])

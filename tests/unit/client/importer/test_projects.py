@@ -155,7 +155,7 @@ def test_turns_about_rules_are_imported_but_neither_pinned_nor_recalled(memory, 
     write_transcript(kept, shop, *RULE_TURNS)
     report = import_path(memory, kept / "monday.jsonl")
     assert (report.new_messages, report.new_memories) == (9, 0)
-    assert report.notices[0].startswith('1 of the prompts begin with "remember:"')
+    assert report.notices[0].startswith('found 1 prompt beginning with "remember:"')
     hits = memory.search_messages("never force push", user="local", agent=name_project(shop))
     assert {hit.text for hit in hits} == {"The push of the cart is done.", "Push the footer."}
     assert import_path(memory, kept / "monday.jsonl").notices == []
