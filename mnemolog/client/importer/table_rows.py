@@ -51,18 +51,17 @@ class RowFields(NamedTuple):
 class TableRow(dict[str, Any]):
     """The fields of a row as a user's memory, and all its forms (see `RowForms`).
 
-    `long_cells` precede the text, but are too long for a subject. A row that `may_be_message` has an author.
+    `long_cells` precede the text, but are too long for a subject.
     """
 
     personal: RowFields
     with_question: RowFields
     with_subject: RowFields
     long_cells: Sequence[Cell]
-    may_be_message: bool = False
 
 
-def parse_memory_row(cells: Sequence[Cell]) -> dict[str, Any]:
-    """Return a row with its text as `memory`: a `TableRow`, unless it has no text."""
+def parse_memory_row(cells: Sequence[Cell], *, has_author: bool) -> dict[str, Any]:
+    """Return a row as a `TableRow`, unless it has no text."""
     filled = [cell for cell in cells if cell.value]
     text = _find_cell(filled, _SHARED_TEXT_COLUMNS)
     if text is None:
@@ -71,11 +70,7 @@ def parse_memory_row(cells: Sequence[Cell]) -> dict[str, Any]:
     by_name = {cell.name: cell for cell in filled}
     questions = [by_name[name] for name in LABEL_COLUMNS if name in by_name]
     with_question = _make_fields(cells, text, questions)
-
-    personal = with_question
-    personal_text = _find_cell(cells, (*_MEMORY_FIELDS, *TEXT_FIELDS))
-    if personal_text and personal_text.value:
-        personal = _make_fields(cells, personal_text, [])
+    personal = _make_personal_fields(cells, has_author=has_author) or with_question
 
     preceding = list(filter(_may_be_subject, filled[: filled.index(text)]))
     short_cells = [cell for cell in preceding if len(cell.value) <= SUBJECT_CHARACTERS]
@@ -86,6 +81,17 @@ def parse_memory_row(cells: Sequence[Cell]) -> dict[str, Any]:
     row.with_subject = _make_fields(cells, text, [*short_cells, *questions])
     row.long_cells = [cell for cell in preceding if len(cell.value) > SUBJECT_CHARACTERS]
     return row
+
+
+def _make_personal_fields(cells: Sequence[Cell], *, has_author: bool) -> RowFields | None:
+    """Return a row with its text alone, or None if its only text is an answer, which needs its question.
+
+    A row with an author may be a message between people, so its text is not renamed to `memory`.
+    """
+    if has_author:
+        return RowFields(parse_row(cells), [cell for cell in cells if cell.name in {"memory", "content"}])
+    text = _find_cell(cells, (*_MEMORY_FIELDS, *TEXT_FIELDS))
+    return _make_fields(cells, text, []) if text and text.value else None
 
 
 def _find_cell(cells: Sequence[Cell], preferred_names: Sequence[str]) -> Cell | None:

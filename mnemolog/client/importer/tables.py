@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from mnemolog.client.importer.fields import ROLE_FIELDS, TEXT_FIELDS, find_role
 from mnemolog.client.importer.items import Problem, Record
-from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, TableRow, parse_memory_row, parse_row
+from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, parse_memory_row, parse_row
 from mnemolog.domain.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
@@ -47,9 +47,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
         if isinstance(record, Problem):
             yield record
             continue
-        row = parse_row(record.value) if is_chat else parse_memory_row(record.value)
-        if isinstance(row, TableRow):
-            row.may_be_message = bool(role_columns)
+        row = parse_row(record.value) if is_chat else parse_memory_row(record.value, has_author=bool(role_columns))
         if row:
             yield Record(record.place, row)
 

@@ -40,10 +40,13 @@ _NEVER = "2199-12-31"
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is a memory, or OpenMemory's backup."""
-    if isinstance(record.get("memory"), str) or isinstance(record.get("memories"), list):
-        return True
-    return "state" in record and "content" in record and find_role(record) is None
+    """Tell whether a record is a memory, OpenMemory's backup, or a table's row that may become a memory."""
+    return _is_memory(record) or isinstance(record.get("memories"), list) or isinstance(record, TableRow)
+
+
+def _is_memory(record: Fields) -> bool:
+    is_of_open_memory = "state" in record and "content" in record and find_role(record) is None
+    return is_of_open_memory or isinstance(record.get("memory"), str)
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
@@ -68,7 +71,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 def _parse_table_row(row: TableRow, source: Source) -> Item:
     """Return a row as a user's memory with all its forms, because only the import knows whether it is shared."""
-    personal = _parse_memory(row, source)
+    personal = _parse_memory(row if _is_memory(row) else row.with_question.fields, source)
     if not isinstance(personal, ExportedMemory):
         return personal
 
@@ -79,10 +82,12 @@ def _parse_table_row(row: TableRow, source: Source) -> Item:
         long_columns=tuple(cell.heading for cell in row.long_cells),
     )
     memory = replace(personal, forms=forms)
-    if row.may_be_message:
-        author = find_name(row, "author")[:SPEAKER_CHARACTERS]
-        return Skipped(role=author, cause="unknown role" if author else "unknown form", shared_row=memory)
-    return memory
+    if _is_memory(row):
+        return memory
+
+    # Its author may be somebody else, so it is no user's memory.
+    author = find_name(row, "author")[:SPEAKER_CHARACTERS]
+    return Skipped(role=author, cause="unknown role" if author else "unknown form", shared_row=memory)
 
 
 def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:

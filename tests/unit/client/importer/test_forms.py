@@ -115,6 +115,12 @@ def test_a_table_of_roles_is_a_chat(tmp_path, column):
     assert (report.messages, report.memories) == (2, 0)
 
 
+@pytest.mark.parametrize("table", ["Author,Memory,Text\nAnn,I run,x", "Author,State,Content\nAnn,active,I run"])
+def test_an_export_of_memories_with_an_author_is_still_a_users_own(tmp_path, table):
+    (tmp_path / "mine.csv").write_text(table)
+    assert [item.text for item in read_exports([tmp_path])] == ["I run"]
+
+
 def test_the_dry_run_names_the_shared_columns_and_no_user_gets_what_other_authors_wrote(tmp_path, capsys):
     (tmp_path / "faq.csv").write_text("Name,Content,Author\nDogs?,Yes.,Bob")
     command = ["import", str(tmp_path / "faq.csv"), "--dry-run", "--data", str(tmp_path / "data"), "--user"]
