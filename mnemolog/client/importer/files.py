@@ -36,7 +36,9 @@ _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
 """OpenAI's Privacy Portal packs ChatGPT's export and the user's uploads into archives within an archive."""
 _READ_ERRORS = (OSError, EOFError, RuntimeError, UnicodeDecodeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
 """zipfile raises RuntimeError for an encrypted member, and for an unsupported compression method."""
-_TOO_LARGE = f"the archive has more than {MAX_UNPACKED >> 30} GiB of text. Unpack it yourself, and import the result"
+_TOO_LARGE = (
+    f"the archive unpacks to more than {MAX_UNPACKED >> 30} GiB of text. Unpack it yourself, and import the result"
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -153,7 +153,7 @@ class MemoryWriter:
 
     def _retire_old_rows(self) -> None:
         """Retire the former forms of shared rows, once the new ones are stored."""
-        self._report.add_new_forms(len(self._old_rows))
+        self._report.add_new_forms(len(self._old_rows), "tables")
         for old, items in self._old_rows.values():
             is_current = old.key == items[0].key or (old.agent, old.key, old.text) in self._shared_rows
             if is_current or (self._target.writes and not all(self._find_memory(item, item.key) for item in items)):

@@ -99,13 +99,13 @@ class ImportReport:
             f"kept the form in which an earlier release imported {names}. To {benefit}, import again with --new-form"
         )
 
-    def add_new_forms(self, count: int) -> None:
-        """Say that shared memories of an earlier release are replaced, although their files have not changed."""
+    def add_new_forms(self, count: int, sources: str) -> None:
+        """Say that memories of an earlier release are replaced, although their `sources` have not changed."""
         if count:
             memories = "memory" if count == 1 else "memories"
             self.notices.append(
-                f"this import replaces {count:,} shared {memories} of an earlier release with new forms. No answer"
-                " becomes outdated. Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
+                f"this import replaces {count:,} shared {memories} from {sources} with new forms. No answer becomes"
+                " outdated. Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
             )
 
     def add_moved_pin(self, old_text: str, new_text: str) -> None:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from markdown_it import MarkdownIt
 from markdown_it.common.utils import normalizeReference
 from markdown_it.rules_block import StateBlock, html_block
+from markdown_it.token import Token
 from markdown_it.tree import SyntaxTreeNode as Node
 from mdit_py_plugins.admon import admon_plugin
 from mdit_py_plugins.deflist import deflist_plugin
@@ -22,6 +23,7 @@ from mnemolog.client.importer.markup.containers import (
     Container,
     label_containers,
 )
+from mnemolog.client.importer.markup.html_parts import remove_decorations, remove_hidden_columns
 from mnemolog.client.importer.markup.scanning import unwrap_mdx_blocks
 
 _CONTAINER = re.compile(r'^ {0,3}(?:<(?:[A-Z][a-z]|details|div|aside|section)|\{\{[<%]|\{% ?tab|=== ")', re.MULTILINE)
@@ -100,6 +102,8 @@ def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False)
     environment: dict[str, Any] = {"references": {}}
     page = label_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx, by_paragraph=by_paragraph)
     tokens = parser.parse(page.text, environment)
+    if not by_paragraph:
+        _simplify_html(tokens)
 
     def add_address(link: re.Match[str]) -> str:
         target = environment["references"].get(normalizeReference(link[1]))
@@ -118,6 +122,14 @@ def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False)
                 "containers": page.stacks[int(number)] if number.isdecimal() else (),
             }
     return list(_flatten(Node(tokens).children, (), ()))
+
+
+def _simplify_html(tokens: Iterable[Token]) -> None:
+    for token in tokens:
+        if token.type == "inline":
+            token.content = remove_decorations(token.content)
+        elif token.type == "html_block":
+            token.content = remove_hidden_columns(token.content)
 
 
 def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:

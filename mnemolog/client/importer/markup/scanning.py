@@ -20,6 +20,7 @@ _HIGHLIGHT_END = re.compile(r"\{% ?endhighlight ?%\}|\{\{< ?/ ?highlight ?>\}\}|
 _SPAN_END = re.compile(r"`++|\n[ \t>]*+(?:\n|[-*+|#] |\d{1,9}\. |<!--|```)")
 """Backticks, or the start of the next block, which no code span reaches."""
 _SPAN_CHARACTERS = 1_000
+_MAX_INDENT = 80
 
 
 def rewrite_prose(
@@ -59,6 +60,18 @@ def unwrap_mdx_blocks(text: str) -> str:
                 pieces += [text[copied : code.start()], text[code.end() : content_end]]
                 copied = position
     return "".join(pieces) + text[copied:]
+
+
+def find_indent(match: re.Match[str]) -> str | None:
+    """Return the spaces before a match that begins its line, or else None."""
+    before = match.string[max(match.start() - _MAX_INDENT, 0) : match.start()].rpartition("\n")[2]
+    return None if before.strip() else before
+
+
+def write_fence(code: str, indent: str) -> str:
+    """Return code in a fence that begins after `indent`. In a list's item, the code may have been indented less."""
+    lines = [line.removeprefix(indent) for line in code.rstrip().lstrip("\n").split("\n")]
+    return f"\n{indent}".join(["```", *lines, "```"])
 
 
 def _read_code(start: re.Match[str]) -> Edit | None:

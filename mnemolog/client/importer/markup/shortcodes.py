@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from itertools import islice
 
-from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
+from mnemolog.client.importer.markup.scanning import Edit, find_indent, rewrite_prose, write_fence
 
 _TAG = re.compile(r"\{(?:%-?|\{[<%]) *+(?P<closes>/ ?|end)?(?P<name>[\w./-]++)(?P<attributes>[^{}]*+)(?<=[%>])\}\}?")
 """`{{< code lang="go" >}}` and `{{< /code >}}` of Hugo, or `{% codeblock %}` and `{% endcodeblock %}` of Liquid."""
@@ -19,7 +19,6 @@ _HUMAN_LANGUAGE = re.compile(r"(?!sh|js|ts|go|py|rb|rs|kt|md|tf)[a-z]{2}(?:[-_]\
 """`de` or `pt-BR`, but not the short name of a programming language."""
 _CODE_NAME = re.compile(r"code(?:[-_]?block)?|highlight|terminal|console|shell|command", re.IGNORECASE)
 _MAX_INNER_TAGS = 20
-_MAX_INDENT = 80
 
 
 def fence_code(text: str) -> str:
@@ -31,17 +30,12 @@ def _fence_content(opening: re.Match[str]) -> Edit | None:
     closing = _find_closing(opening) if _opens_code(opening) else None
     if closing is None:
         return None
+
     code = opening.string[opening.end() : closing.start()]
-    if "\n" not in code or "```" in code or "~~~" in code:
+    indent = find_indent(opening)
+    if indent is None or "\n" not in code or "```" in code or "~~~" in code:
         return None
-
-    indent = opening.string[max(opening.start() - _MAX_INDENT, 0) : opening.start()].rpartition("\n")[2]
-    if indent.strip():
-        return None
-
-    # Within a list's item, the code may be indented less than its tag.
-    lines = [line.removeprefix(indent) for line in code.rstrip().lstrip("\n").split("\n")]
-    return f"\n{indent}".join([opening[0], "```", *lines, "```", closing[0]]), closing.end()
+    return f"\n{indent}".join([opening[0], write_fence(code, indent), closing[0]]), closing.end()
 
 
 def _opens_code(tag: re.Match[str]) -> bool:

@@ -2,7 +2,7 @@
 
 1. A heading ends with its container. Only the page's title, and a heading that a `<div>` merely wraps, outlast theirs.
 2. What is under a heading, or in a tab or the like, is read alone.
-3. Several components of an unknown name may be steps, so they are read together, in their order.
+3. A component of an unknown name stays in its section. Several may be steps, so their headings stay in it, too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from markdown_it.tree import SyntaxTreeNode as Node
 from mnemolog.client.importer.markup import tags
 from mnemolog.client.importer.markup.blocks import Block, make_paragraph, render
 from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS, Container
-from mnemolog.client.importer.markup.numbering import is_question, number_title
+from mnemolog.client.importer.markup.numbering import find_step_number, is_question, number_title
 
 _ANCHOR = re.compile(r"\\?\{:? ?#[^{}]*+\}$")
 """`{#leave}` after a heading."""
@@ -33,6 +33,13 @@ class Scope:
     kind: Literal["heading", "step", "label"]
     is_apart: bool = False
     level: int = 0
+
+    @property
+    def may_be_step(self) -> bool:
+        """Whether the text alone may be an instruction."""
+        if self.is_apart:
+            return find_step_number(self.text) is not None
+        return not tags.is_admonition(self.text)
 
 
 Path = tuple[Scope, ...]
@@ -123,7 +130,7 @@ class _Outline:
         if container.is_step:
             path += (Scope(label, "step"),)
         elif label:
-            is_apart = not (may_be_step or is_in_step(path) or tags.is_admonition(label))
+            is_apart = not (is_unknown or is_in_step(path) or tags.is_admonition(label))
             path += (Scope(label, "label", is_apart),)
         return _Frame(container, path, len(path) if is_in_sequence else outer.fixed, is_in_sequence)
 
@@ -151,13 +158,14 @@ class _Outline:
 
     def _heads_nothing(self, heading: Block, following: Block | None) -> bool:
         depth = len(self._frames) - 1
+        is_numbered = find_step_number(render(heading.node)) is not None
         if following is None:
-            return depth > 0 or is_lone_sentence(heading, following)
+            return depth > 0 or is_numbered or is_lone_sentence(heading, following)
         if following.containers[:depth] != heading.containers[:depth]:
             return True
         if any(not tags.is_independent(container.name) for container in following.containers[depth:]):
             return False  # The headings of steps may have any level.
-        if self._frames[-1].is_in_sequence:
+        if is_numbered or self._frames[-1].is_in_sequence:
             return _is_bare(heading, following)
         return is_lone_sentence(heading, following)
 

@@ -17,6 +17,8 @@ from mnemolog.client.importer.units.passages import Passage
 
 _MAX_STEP_PASSAGES = 100
 """Numbers that are further apart belong to chapters, not to steps."""
+_ALTERNATIVES = frozenset(("option", "method", "alternative", "example", "scenario", "case", "solution", "figure"))
+"""As in "Option 2". A word that is missing here only joins more than is needed."""
 
 
 @dataclass(slots=True)
@@ -79,6 +81,8 @@ def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Ste
         previous = siblings.get((step.path, previous_label))
         if previous is None and latest is not None and latest.label == previous_label:
             previous = latest
+        if previous is None:  # The author may have skipped a number.
+            previous = siblings.get((step.path, StepNumber(word, number - 2)))
 
         if previous is not None and step.start - previous.start <= _MAX_STEP_PASSAGES:
             yield previous, step
@@ -100,8 +104,9 @@ def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
 
 
 def _read_number(line: str) -> StepNumber | None:
-    """Return the number of a step. The numbered questions of an FAQ are no steps."""
-    return None if is_question(line) else find_step_number(line)
+    """Return the number of a step. Alternatives and the numbered questions of an FAQ are no steps."""
+    number = find_step_number(line)
+    return None if number is None or number.word in _ALTERNATIVES or is_question(line) else number
 
 
 def _list_lines(passage: Passage) -> list[str]:

@@ -21,9 +21,9 @@ from typing import NamedTuple
 
 from mnemolog.client.importer.markup import tags
 from mnemolog.client.importer.markup.blocks import Block, render
-from mnemolog.client.importer.markup.numbering import is_question
+from mnemolog.client.importer.markup.numbering import find_step_number, is_question
 from mnemolog.client.importer.units.outline import Path, Scope, find_common_path, place_blocks
-from mnemolog.client.importer.units.passages import PART_CHARACTERS, is_content, join_blocks, pass_leads
+from mnemolog.client.importer.units.passages import PART_CHARACTERS, Passage, is_content, join_blocks, pass_leads
 from mnemolog.client.importer.units.procedures import PlacedPassage, join_procedures
 from mnemolog.client.importer.units.unit import Unit, name_part
 
@@ -62,10 +62,18 @@ def list_units(blocks: Sequence[Block], title: Block | None) -> list[Unit]:
 
 
 def _list_passages(blocks: Sequence[Block], title: Block | None) -> list[PlacedPassage]:
-    passages = []
+    """Return the passages of a page, without images and other markup. A step with only an image keeps its title."""
+    groups = []
     for path, placed_nodes in groupby(place_blocks(blocks, title), key=itemgetter(0)):
-        content = [Block((), node) for _, node in placed_nodes if is_content(render(node))]
+        groups.append((path, [Block((), node) for _, node in placed_nodes if is_content(render(node))]))
+    shown_scopes = {scope for path, content in groups if content for scope in path}
+
+    passages = []
+    for path, content in groups:
         passages += [PlacedPassage(path, passage) for passage in join_blocks(content)]
+        if path and path[-1] not in shown_scopes and path[-1].may_be_step:
+            shown_scopes.add(path[-1])
+            passages.append(PlacedPassage(path[:-1], Passage(path[-1].text)))
     return passages
 
 
@@ -82,8 +90,7 @@ def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
 def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
     fragments: list[_Fragment] = []
     for placed in passages:
-        # Numbered headings may as well be the chapters of a policy, whose tables are asked row by row.
-        is_in_step = placed.is_in_procedure and all(scope.is_apart for scope in _list_headings(placed.path))
+        is_in_step = placed.is_in_procedure and not any(map(_may_be_chapter, _list_headings(placed.path)))
         has_rows = placed.passage.is_table and not is_in_step
         if has_rows:
             texts = placed.passage.list_bodies()
@@ -92,6 +99,12 @@ def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
         for text in texts:
             fragments.append(_Fragment(len(fragments), placed.path, text, placed.is_in_procedure, has_rows))
     return fragments
+
+
+def _may_be_chapter(heading: Scope) -> bool:
+    """Tell "3. Limits", whose tables are asked row by row, from "Step 3: Grant these rights"."""
+    number = find_step_number(heading.text)
+    return not heading.is_apart and number is not None and not number.word
 
 
 def _find_section(path: Path) -> Path:
@@ -169,10 +182,15 @@ def _find_path(part: _Part) -> Path:
 
 def _make_unit(part: _Part, part_name: str) -> Unit:
     path = _find_path(part)
-    headings = tuple(scope.text for scope in path if scope.kind != "label")
+    headings = tuple(_name_heading(scope) for scope in path if scope.kind != "label")
     labels = tuple(scope.text for scope in path if scope.kind == "label")
     body = _write_body(part, len(path))
     return Unit("", headings, f"{part_name}\n{body}" if part_name else body, containers=labels)
+
+
+def _name_heading(scope: Scope) -> str:
+    number = scope.text.removesuffix(".")
+    return f"Step {number}" if scope.kind == "step" and number.isdecimal() else scope.text
 
 
 def _write_body(part: _Part, depth: int) -> str:

@@ -728,10 +728,13 @@ def test_expiry_and_do_not_remember_are_honoured(memory, user, read):
     [
         (
             {"messages": [{"role": "user", "content": "Hi"}, {"role": "Llama", "content": "Yo"}]},
-            "1 of the role 'Llama'",
+            "1 message with the role 'Llama'",
         ),
-        ([{"sender": "user", "text": "Hi"}, {"sender": "Eliza", "text": "Yo"}], "1 of the role 'Eliza'"),
-        ([{"role": "user", "content": "Hi"}, {"role": "assistant", "reply": "Yo"}], "all 1 of the role 'assistant'"),
+        ([{"sender": "user", "text": "Hi"}, {"sender": "Eliza", "text": "Yo"}], "1 message with the role 'Eliza'"),
+        (
+            [{"role": "user", "content": "Hi"}, {"role": "assistant", "reply": "Yo"}],
+            "1 message with the role 'assistant'",
+        ),
         ([{"memory": "Tea"}, {"note": "Rum"}, {"note": "Gin"}], "2 of 3 records"),
     ],
 )

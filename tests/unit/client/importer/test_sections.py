@@ -73,6 +73,9 @@ def test_each_part_of_a_long_procedure_says_that_it_is_incomplete(style):
         ("| A |\n|---|\n| b |\n| c |", ["(one row of a table) A: b", "(one row of a table) A: c"]),
         ('Send:\n\n=== "UK"\n    - a\n\n=== "US"\n    - b', ["UK: Send:\n- a", "US: Send:\n- b"]),
         ("## 1. Dogs?\nYes.\n## 2. Cats?\nNo.", ["1. Dogs?: Yes.", "2. Cats?: No."]),
+        ("## Option 1\nCall.\n## Option 2\nWrite.", ["Option 1: Call.", "Option 2: Write."]),
+        ("## Step 1\nCall.\n## Step 3\nWrite.", ["Step 1: Call.\nStep 3: Write."]),
+        ('Run:\n{% box title="a.sh" %}\nmake\n{% endbox %}\nThen wait.', ["Run:\n\n[a.sh: make]\n\nThen wait."]),
         ("# Rules\n## Never share a key\n## Notes", ["Rules: Never share a key"]),
         ('<Card title="Pay" description="Monthly.">\nBy bank.\n</Card>', ["Pay: Monthly. \nBy bank."]),
         ("1. a\n\n:::danger\nHot.\n:::\n\n2. b", ["1. a\nDanger: Hot.\n2. b"]),
@@ -82,6 +85,34 @@ def test_each_part_of_a_long_procedure_says_that_it_is_incomplete(style):
 )
 def test_neighbours_are_joined_but_not_alternatives(page, units):
     assert read(page) == units
+
+
+@pytest.mark.parametrize("style", STYLES)
+def test_a_step_with_only_a_screenshot_keeps_its_title(style):
+    (unit,) = read(write_procedure(style, "![](a.png)"))
+    assert sorted(TITLES, key=unit.index) == list(TITLES)
+
+
+def test_a_table_stays_in_its_step_but_not_in_a_long_numbered_chapter():
+    page = f"## @1: Read\n{'Carefully. ' * 140}\n## @2: Grant\n| Right |\n|---|\n| read |\n| write |"
+    assert read(page.replace("@", "Step "))[1:] == [
+        "Step 2: Grant: (incomplete: part 2 of 2)\nRight: read\nRight: write"
+    ]
+    assert read(page.replace("@", ""))[-1] == "2: Grant: (one row of a table) Right: write"
+
+
+@pytest.mark.parametrize(
+    ("page", "unit"),
+    [
+        ("<pre><code>// a\n<b>f({ /* b */ } &#x3C; 1)</b>\n</code></pre>", "```\n// a\nf({ /* b */ } < 1)\n```"),
+        ("Ten.\n\n<pre hidden>35</pre>", "Ten."),
+        ('## Pay <a href="#pay" id="pay"></a>\nWrite `<a id="x"></a>`.&#x20;', 'Pay: Write `<a id="x"></a>`.'),
+        ('Open <picture><source srcset="a.svg"><img src="b.svg" alt="Menu"></picture>.', "Open ![Menu]."),
+        ("<table><tr><th>A</th><th data-hidden>B</th></tr><tr><td>1</td><td>2</td></tr></table>", "A | | ; 1 | | ;"),
+    ],
+)
+def test_an_editors_html_is_reduced_to_what_a_reader_sees(page, unit):
+    assert read(page) == [unit]
 
 
 def test_the_entries_of_a_long_faq_are_complete():

@@ -1,0 +1,59 @@
+"""Reduce the HTML that editors such as GitBook write into Markdown to what a reader sees."""
+
+from __future__ import annotations
+
+import html
+import re
+
+from mnemolog.client.importer.markup.scanning import Edit, find_indent, rewrite_prose, write_fence
+from mnemolog.client.importer.markup.tags import list_attributes
+
+_PRE = re.compile(r"<pre\b(?P<attributes>[^<>]*+)>(?P<code>(?:[^<]++|<(?!/?pre\b))*+)</pre>")
+_TAG = re.compile(r"</?[a-z][^<>]*+>")
+_HIDING = re.compile(r"hidden|display")
+_DECORATION = re.compile(r"</?picture>|<source [^<>]*+>|<a [^<>]*+></a>|(?P<image><img [^<>]*+>)|(?P<space>&#x20;)")
+"""The parts of an icon, an anchor without words, or an escaped space."""
+_CELL = re.compile(r"<(?P<start>table|tr)\b|<(?P<cell>t[hd])\b(?P<attributes>[^<>]*+)>(?:[^<]++|<(?!/?t[hdr]\b))*+")
+
+
+def fence_preformatted(text: str) -> str:
+    """Return a page with a fence in the place of each `<pre>` that begins a line."""
+    return rewrite_prose(text, _PRE, _fence)
+
+
+def _fence(pre: re.Match[str]) -> Edit | None:
+    indent = find_indent(pre)
+    # A fence would show what a comment or an attribute hides.
+    hides_text = "<!--" in pre[0] or any(map(_HIDING.search, _TAG.findall(pre[0])))
+    if indent is None or hides_text or "```" in pre[0]:
+        return None
+    code = html.unescape(_TAG.sub("", pre["code"].replace("<br>", "\n")))
+    return f"{write_fence(code, indent)}\n{indent}", pre.end()
+
+
+def remove_decorations(text: str) -> str:
+    """Return a paragraph or a heading without empty anchors, and with only the description of each icon."""
+    return rewrite_prose(text, _DECORATION, _replace_decoration)
+
+
+def _replace_decoration(decoration: re.Match[str]) -> Edit:
+    if decoration["image"] and (description := dict(list_attributes(decoration[0])).get("alt")):
+        return f"![{description}]", decoration.end()
+    return " " if decoration["space"] else "", decoration.end()
+
+
+def remove_hidden_columns(text: str) -> str:
+    """Return HTML without the cells under a `<th data-hidden>`."""
+    hidden_columns: set[int] = set()
+    column = 0
+
+    def replace(tag: re.Match[str]) -> str:
+        nonlocal column
+        if tag["start"] == "table":
+            hidden_columns.clear()
+        column = 0 if tag["start"] else column + 1
+        if tag["cell"] == "th" and "data-hidden" in tag["attributes"].split():
+            hidden_columns.add(column)
+        return "" if column in hidden_columns else tag[0]
+
+    return _CELL.sub(replace, text)
