@@ -1,6 +1,7 @@
 """Each extra, installed by itself into an environment of its own: its commands run, and none ends in a traceback.
 
-The wheel is installed from the package registry's libraries, at the versions of `constraints.txt`.
+The wheel is installed from the package registry's libraries, at the versions of `constraints.txt`. The tests with
+`newest` in their names take what a user gets today instead. CI leaves them out, as an upstream release can fail them.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ pytestmark = [pytest.mark.packaging, pytest.mark.slow, pytest.mark.timeout(1_200
 
 ROOT = Path(__file__).resolve().parents[2]
 UV = [sys.executable, "-m", "uv"]
+FRAMEWORKS = ["anthropic", "google-adk", "langchain", "langgraph", "openai-agents", "strands"]
 HEAVY = {"sentence-transformers", "torch", "transformers"}
 NOWHERE = {"MNEMOLOG_KAFKA": "127.0.0.1:1", "HF_HOME": "/nonexistent"}
 ALONE = {
@@ -54,7 +56,8 @@ ALONE = {
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the wheel of this source tree."""
     folder = tmp_path_factory.mktemp("wheel")
-    subprocess.run([*UV, "build", "--quiet", "--wheel", "--out-dir", folder, ROOT], check=True)
+    pins = ["--build-constraints", ROOT / "constraints.txt"]
+    subprocess.run([*UV, "build", "--quiet", "--wheel", *pins, "--out-dir", folder, ROOT], check=True)
     [built] = folder.glob("*.whl")
     return built
 
@@ -63,18 +66,18 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(wheel: Path, tmp_path: Path) -> Callable[[str], Path]:
     """Give a function that installs the wheel with an extra, and returns the environment's commands."""
 
-    def install(extra: str) -> Path:
+    def install(extra: str, *, pinned: bool = True) -> Path:
         python = tmp_path / "env" / "bin" / "python"
         subprocess.run([*UV, "venv", "--quiet", "--python", sys.executable, tmp_path / "env"], check=True)
-        pip(python, "install", f"{wheel}[{extra}]" if extra else str(wheel))
+        pip(python, "install", f"{wheel}[{extra}]" if extra else str(wheel), pinned=pinned)
         return python.parent
 
     return install
 
 
-def pip(python: Path, verb: str, *arguments: str) -> str:
+def pip(python: Path, verb: str, *arguments: str, pinned: bool = True) -> str:
     """Run one of pip's verbs on an environment, and return what it prints."""
-    constraints = ["--constraint", ROOT / "constraints.txt"] if verb == "install" else []
+    constraints = ["--constraint", ROOT / "constraints.txt"] if verb == "install" and pinned else []
     command = [*UV, "pip", verb, "--quiet", "--python", python, *constraints, *arguments]
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
@@ -104,7 +107,7 @@ def test_an_extra_works_alone(extra: str, installed: Callable[[str], Path], tmp_
         assert "Traceback" not in found, command
 
 
-@pytest.mark.parametrize("framework", ["anthropic", "google-adk", "langchain", "langgraph", "openai-agents", "strands"])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_each_adapters_tests_pass_with_only_its_extra_installed(
     framework: str, installed: Callable[[str], Path], tmp_path: Path
 ) -> None:
@@ -116,6 +119,21 @@ def test_each_adapters_tests_pass_with_only_its_extra_installed(
     options += " -o addopts=--import-mode=importlib"  # without development's plugins
     found = said(f"{python} -m pytest {options} {tests}", tmp_path)
     assert re.search(r"^\d+ passed in", found, re.MULTILINE), found
+
+
+def test_the_readmes_programs_run_with_the_newest_libraries(installed, tmp_path):
+    python = installed("embedded", pinned=False) / "python"
+    subprocess.run([python, ROOT / ".ci" / "readme_programs.py"], cwd=tmp_path, check=True)
+
+
+def test_the_adapters_and_the_private_names_fit_the_newest_libraries(installed, tmp_path):
+    python = installed(",".join(["embedded", "workers", *FRAMEWORKS]), pinned=False) / "python"
+    pip(python, "install", "hypothesis", "pytest", "pytest-timeout", "pytest-xdist", pinned=False)
+
+    tests = f"{ROOT}/tests/unit/integrations {ROOT}/tests/unit/test_private_names.py -k 'not transformers'"
+    options = f"-q -o cache_dir={tmp_path} -o addopts=--import-mode=importlib"  # without development's plugins
+    found = said(f"{python} -m pytest {options} {tests}", tmp_path)
+    assert re.search(r"^\d+ passed, \d+ deselected in", found, re.MULTILINE), found
 
 
 @contextmanager

@@ -1,6 +1,7 @@
-"""The private names of other libraries that the source needs: each is still there, and its library has an upper bound.
+"""The private names of other libraries that the source needs: each is still there, and its library is capped.
 
-Before raising a bound, run this file with the new release. An override whose original is gone would fail in silence.
+Any minor release may change them, and an override whose original is gone would fail in silence. After raising a cap,
+run `pytest tests/packaging/test_extras.py -k newest`.
 The names of the agent frameworks are tested in `integrations/`, by the tests with `still` or `private` in their names.
 """
 
@@ -20,6 +21,7 @@ from packaging.requirements import Requirement
 
 pytestmark = pytest.mark.unit
 
+ROOT = Path(__file__).parents[2]
 PRIVATE_NAMES = {
     "uvicorn": {
         "uvicorn.protocols.http.httptools_impl:HttpToolsProtocol": (
@@ -49,6 +51,10 @@ PRIVATE_NAMES = {
 """By library and class. Most of uvicorn's have no underscore, but are not documented either."""
 
 
+def read_pinned_major(library):
+    return int(re.search(rf"^{library}==(\d+)", (ROOT / "constraints.txt").read_text("utf-8"), re.MULTILINE)[1])
+
+
 def has_member(cls, name):
     """Return whether a class defines a name, or its module sets an attribute of that name."""
     source = inspect.getsource(inspect.getmodule(cls))
@@ -64,12 +70,12 @@ def test_a_library_still_has_the_names(library):
 
 
 @pytest.mark.parametrize("library", [*PRIVATE_NAMES, "langchain", "openai-agents", "transformers", "wordfreq"])
-def test_a_library_has_an_upper_bound(library):
-    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))["project"]
+def test_a_library_is_capped_at_a_minor_version(library):
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     requirements = [Requirement(line) for extra in project["optional-dependencies"].values() for line in extra]
     bounds = [requirement.specifier for requirement in requirements if requirement.name == library]
     assert bounds
-    assert not any("999" in bound for bound in bounds)
+    assert not any(f"{major}.999" in bound for bound in bounds for major in range(read_pinned_major(library), 1_000))
 
 
 def test_transformers_still_notes_the_commit_of_a_model(pytorch):

@@ -24,6 +24,9 @@ class Snapshot(NamedTuple):
     items: list[Item]
     complete: bool
     replace_suffix: Callable[[int, list[Item]], Awaitable[bool]]
+    # Only the SDK's own sessions with branches set these two.
+    replacement_tail: None = None
+    tail_id: None = None
 
 
 class _Reading(NamedTuple):

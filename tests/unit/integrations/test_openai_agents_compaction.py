@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import fields
 from itertools import count
 from types import SimpleNamespace
 
@@ -11,11 +12,13 @@ pytest.importorskip("agents", reason="pip install '.[openai-agents]'")
 
 from agents import Agent, ModelResponse, OpenAIResponsesCompactionSession, RunConfig, Runner, Usage
 from agents.extensions.memory import EncryptedSession
+from agents.memory.session import _CompactionSnapshot
 from agents.models.interface import Model
 from agents.testing import assistant_message
 
 from mnemolog import Memory
 from mnemolog.integrations.openai_agents import MnemologSession
+from mnemolog.integrations.openai_agents.compaction import Snapshot
 
 pytestmark = pytest.mark.unit
 PLAIN = RunConfig(tracing_disabled=True)
@@ -90,6 +93,10 @@ def test_compaction_shortens_the_prompt_and_keeps_each_message_once(chat, has_co
     assert sum("Lamp 0" in str(message) for message in chat.talk.messages()) == 1
     assert "[compaction]" not in chat.own.context("compaction", threshold=0).text
     assert json.loads(chat.read(6)) == json.loads(chat.read())[-6:]
+
+
+def test_a_snapshot_has_each_field_of_the_sdks_private_class():
+    assert {field.name for field in fields(_CompactionSnapshot)} <= set(Snapshot._fields)
 
 
 def test_an_undo_voids_the_summary(chat):
