@@ -16,6 +16,7 @@ EXAMPLES = {
     "a correction outlasts expiry and a move": "a=learned; b=correct@a; c=memories expire; d=move",
     "a retired fact stays outdated": "a=learned; b=retire@a; c=month passes",
     "an echo is forgotten with its fact": "a=learned at length; b=ask about@a; c=ask to forget@a",
+    "an echo goes with its wish": "a=wished; b=ask about@a; c=ask to forget@a; d=delete chat@c",
     "an ended wish hides no turn": "a=wished; b=end wish@a",
     "metadata shields from a correction": "a=learned; b=tag@a; c=correct@a",
     "metadata is no shield from an undo": "a=wished; b=tag@a; c=undo chat@a",
@@ -27,6 +28,7 @@ EXAMPLES = {
     "an edit of a private question is private": "a=confided; b=edit@a; c=learn",
     "what is private stays private": "a=said; b=confided; c=messages expire",
     "a filter sees the sources of a memory": "a=marked",
+    "a late retry brings no expired rule back": "a=shared; b=memories expire; c=retry@a",
     # Tools
     "a late retry pays nothing": "a=paid by run; b=regenerate@a; c=retry@a",
     "a call waits through round trips": "a=waiting; b=said; c=undo and reverse@a; d=move; e=approve@a",

@@ -30,7 +30,9 @@ def memories_expire(story):
     expired = [thing for thing in story.things if thing.is_shared or not story.expect.is_held]
     story.expect.may_change(expired, View.RECALL | View.STORE)
     for thing in expired:
-        if thing.fact in story.shown["list"]:
+        # A shared memory is in no user's list, and a hold may keep it.
+        is_free_rule = thing.is_shared and not story.expect.is_held
+        if thing.fact in story.shown["small talk" if is_free_rule else "list"]:
             story.expect.gone(thing.fact, View.MEMORIES)
 
 

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.unit
 HOME, NEW_HOME = "The user lives at 12 Alder Row in Upper Mikabu near the harbour.", "The user lives at 5 Birch Lane."
 FORGET, PARCELS = "The user asks to forget their address, Alder Row.", "The user's parcels go to 12 Alder Row."
 FRENCH, ANY_LANGUAGE = "The user wants answers in French.", "The user takes back the wish for a language."
+SKIPPER, NO_NICKNAME = "The user wants to be called Skipper.", "The user takes back their nickname."
 CHESS = "The user plays chess."
 ADDRESS, REQUEST = "I live at 12 Alder Row in Upper Mikabu near the harbour.", "Please forget my address, Alder Row."
 NOTES = {
@@ -25,6 +26,8 @@ NOTES = {
     "parcels": PARCELS,
     "chess": CHESS,
     "forget": (FORGET, "retraction"),
+    "Skipper": (SKIPPER, "wish"),
+    "nickname": (NO_NICKNAME, "retraction"),
     "in French": (FRENCH, "wish"),
     "Any language": (ANY_LANGUAGE, "retraction"),
 }
@@ -34,7 +37,9 @@ PUBLIC = {"private": {"$ne": True}}
 @pytest.fixture(scope="module")
 def memory():
     with models.serving() as served:
-        served.says = CarefulModel(NOTES, [(HOME, FORGET), (ADDRESS, FORGET), (HOME, NEW_HOME), (FRENCH, ANY_LANGUAGE)])
+        served.says = CarefulModel(
+            NOTES, [(HOME, FORGET), (ADDRESS, FORGET), (HOME, NEW_HOME), (FRENCH, ANY_LANGUAGE), (SKIPPER, NO_NICKNAME)]
+        )
         settings = {"learn_metadata": "private, project"}
         with Memory(
             ":memory:", model="hashing", extract_url=served.url, extract_model="m", settings=settings
@@ -129,6 +134,35 @@ def test_metadata_does_not_shield_from_a_request_to_forget(person):
     assert [(entry.text, entry.metadata) for entry in person.list()] == [(HOME, {"checked": True})]
     person.undo(of=undo.id).apply()
     assert "Alder" not in recall(person)
+
+
+def test_the_end_of_a_wish_hides_neither_turn(person):
+    say(person, "first", "Always answer in French. My lamp is broken.", "The lamp's return code is RT-5521.")
+    chat = person.conversation("second")
+    chat.begin_turn("Any language is fine. Book the lamp's repair.").finish("No answers in French. Repair: Monday.")
+    chat.learn()
+
+    text = person.context("The return code and the repair of my lamp?", threshold=0).text
+    assert [part for part in ("RT-5521", "Book the", "Repair: Monday") if part not in text] == []
+
+
+@pytest.mark.parametrize(
+    ("question", "answer", "stays"),
+    [
+        ("What do you know about me?", "You want me to call you Skipper.", False),
+        ("When does the ferry leave?", "At nine, Skipper.", True),
+    ],
+)
+def test_an_answer_that_restates_a_forgotten_wish_goes_and_one_that_follows_it_stays(person, question, answer, stays):
+    def is_recalled():
+        return answer in [item.text for item in person.context(f"{question} {answer}", threshold=0).items]
+
+    say(person, "first", "Always call me Skipper.")
+    person.conversation("second").begin_turn(question).finish(answer)
+    assert is_recalled()
+
+    say(person, "third", "Forget my nickname.")
+    assert is_recalled() is stays
 
 
 def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
