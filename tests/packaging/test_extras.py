@@ -131,8 +131,7 @@ def test_the_adapters_and_the_private_names_fit_the_newest_libraries(installed, 
     pip(python, "install", "hypothesis", "pytest", "pytest-timeout", "pytest-xdist", pinned=False)
 
     tests = f"{ROOT}/tests/unit/integrations {ROOT}/tests/unit/test_private_names.py -k 'not transformers'"
-    options = f"-q -o cache_dir={tmp_path} -o addopts=--import-mode=importlib"  # without development's plugins
-    found = said(f"{python} -m pytest {options} {tests}", tmp_path)
+    found = said(f"{python} -m pytest -q -o cache_dir={tmp_path} {tests}", tmp_path)
     assert re.search(r"^\d+ passed, \d+ deselected in", found, re.MULTILINE), found
 
 
