@@ -20,7 +20,7 @@ import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -297,86 +297,129 @@ def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
 def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapping[str, Any]]) -> str:
     """Check the receipt of an erasure; return what it proves. Raises Refused. The caller has checked `heads`.
 
-    1. It is signed by the trusted key, or by a key of the heads.
-    2. Each erasure is a fact of this stream, its link is in the stream's chain, and it names what was erased.
-    3. This includes everything that the receipt covers: one entry of the stream, or every fact of it except the
-       erasures.
-    4. The chain and the root of the slot follow from the links, and the heads from before and after the erasure agree.
-    5. A head signed after the receipt may count more facts, because the slot has grown. A receipt with fewer links than
-       an earlier head is from a truncated log. At least one head must be comparable if there are any.
-    6. The scan found nothing left.
+    A receipt has the links of one stream by version, those of its slot by ordinal, and the facts that have erased:
+
+        {"stream": "acme/group/01a1…", "entry": "message/01a2…", "links": ["59bb…", …], "chain": "8a10…",
+         "slot": {"slot": 758, "links": […], "root": "c4d1…"}, "erasures": [{"headers": {…}, "value": "…"}],
+         "erased": [{"version": 0, "ordinal": 505, "subject": "message/01a2…", "link": "59bb…"}], "left": {"log": 0}, …}
     """
+    # 1. It is signed by the trusted key, or by a key of the heads.
     refuse_if(receipt.get("format") != RECEIPT, f"this is not a receipt in the format {RECEIPT}")
-    refuse_if(
-        receipt["key"] not in {trusted, *(head["key"] for head in heads)},
-        "the receipt is signed by a key that is not trusted",
-    )
+    trusted_keys = {trusted, *(head["key"] for head in heads)}
+    refuse_if(receipt["key"] not in trusted_keys, "the receipt is signed by a key that is not trusted")
     check_signature(receipt["key"], receipt["signature"], signed(receipt))
-    stream = receipt["stream"]
-    slot = receipt["slot"]
-    entry = receipt.get("entry")  # the first receipts have none: they are about a whole stream
-    versions = [bytes.fromhex(link) for link in receipt["links"]]
-    ordinals = [bytes.fromhex(link) for link in slot["links"]]
-    erased: dict[int, dict[str, Any]] = {}
-    intact_versions = set(range(len(versions)))
-    person_records = 0
-    for fact in receipt["erasures"]:
-        headers = fact["headers"]
-        value = fact["value"].encode()
-        link = link_of(headers, value)
-        version = int(headers["version"])
-        ordinal = int(headers["ordinal"])
+
+    # 2. Its erasures are in the stream's chain, and have erased all that it covers.
+    links = _Links(list(map(bytes.fromhex, receipt["links"])), list(map(bytes.fromhex, receipt["slot"]["links"])))
+    erasures = [_check_erasure(fact, receipt, links) for fact in receipt["erasures"]]
+    summary = _check_coverage(receipt, erasures)
+
+    # 3. The chain and the slot's root follow from the links, and the signed heads agree.
+    chain = chain_of(receipt["stream"], links.by_version)
+    refuse_if(chain.hex() != receipt["chain"], "the chain does not follow from the links")
+    root = root_of(links.by_ordinal)
+    refuse_if(root.hex() != receipt["slot"]["root"], "the slot's root does not follow from the links")
+    agreement = _check_against_heads(receipt, links.by_ordinal, heads)
+
+    # 4. The search of the stores found nothing left.
+    person_records = sum(erasure.person_records for erasure in erasures)
+    if person_records:
+        summary += f", with {person_records} records of this person"
+    summary += _check_search(receipt, person_records)
+
+    if askers := {erasure.actor for erasure in erasures if not erasure.actor.startswith("worker/")}:
+        summary += f"; asked for by {', '.join(sorted(askers))}"
+    return summary + agreement
+
+
+class _Links(NamedTuple):
+    """The links of a receipt's stream, and those of its slot."""
+
+    by_version: list[bytes]
+    by_ordinal: list[bytes]
+
+    def has(self, link: bytes, version: int, ordinal: int) -> bool:
+        return self.by_version[version] == link and self.by_ordinal[ordinal] == link
+
+
+class _Erasure(NamedTuple):
+    """A checked erasure. `person_records` counts the records in other streams that were erased with a user."""
+
+    version: int
+    actor: str
+    erased_facts: list[dict[str, Any]]
+    person_records: int
+
+
+def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _Links) -> _Erasure:
+    """Check that an erasure, and each fact that it names, is in the receipt's stream and slot. Raises Refused."""
+    headers = fact["headers"]
+    value = fact["value"].encode()
+    version = int(headers["version"])
+    refuse_if(
+        headers["stream"] != receipt["stream"] or int(headers["slot"]) != receipt["slot"]["slot"],
+        "an erasure is not of this stream",
+    )
+    refuse_if(
+        not links.has(link_of(headers, value), version, int(headers["ordinal"])),
+        f"the erasure at version {version} does not match the chain",
+    )
+
+    body = json.loads(value)["body"]
+    erased_facts = []
+    for erased in body["took"]:
         refuse_if(
-            headers["stream"] != stream or int(headers["slot"]) != slot["slot"], "an erasure is not of this stream"
+            not links.has(bytes.fromhex(erased["link"]), erased["version"], erased["ordinal"]),
+            f"the erased version {erased['version']} does not match the chain",
         )
-        refuse_if(
-            versions[version] != link or ordinals[ordinal] != link,
-            f"the erasure at version {version} does not match the chain",
-        )
-        intact_versions.discard(version)
-        body = json.loads(value)["body"]
-        person_records += len(body.get("things", ()))  # the records that were erased with a person
-        for erased_fact in body["took"]:
-            erased_link = bytes.fromhex(erased_fact["link"])
-            refuse_if(
-                versions[erased_fact["version"]] != erased_link or ordinals[erased_fact["ordinal"]] != erased_link,
-                f"the erased version {erased_fact['version']} does not match the chain",
-            )
-            erased[erased_fact["version"]] = {
-                name: erased_fact[name] for name in ("version", "ordinal", "subject", "link")
-            }
+        erased_facts.append({name: erased[name] for name in ("version", "ordinal", "subject", "link")})
+    return _Erasure(version, headers["actor"], erased_facts, len(body.get("things", ())))
+
+
+def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) -> str:
+    """Describe what is erased: the receipt's entry, or else all of its stream but the erasures. Raises Refused."""
+    erased = {fact["version"]: fact for erasure in erasures for fact in erasure.erased_facts}
     refuse_if(
         not erased or [erased[version] for version in sorted(erased)] != receipt["erased"],
         "the receipt lists other facts than its erasures have erased",
     )
-    intact_versions -= erased.keys()
-    refuse_if(entry is None and intact_versions, f"{len(intact_versions)} facts of {stream} are not erased")
-    covered_facts = [erased_entry for erased_entry in erased.values() if entry in {None, erased_entry["subject"]}]
-    refuse_if(not covered_facts, f"nothing of {entry} is erased")
-    refuse_if(chain_of(stream, versions).hex() != receipt["chain"], "the chain does not follow from the links")
-    refuse_if(root_of(ordinals).hex() != slot["root"], "the slot's root does not follow from the links")
-    agreed = later = 0
+
+    stream = receipt["stream"]
+    entry = receipt.get("entry")
+    if entry is None:
+        intact = set(range(len(receipt["links"]))) - erased.keys() - {erasure.version for erasure in erasures}
+        refuse_if(intact, f"{len(intact)} facts of {stream} are not erased")
+        return f"{len(erased)} facts of {stream} are erased"
+
+    covered = [fact for fact in erased.values() if fact["subject"] == entry]
+    refuse_if(not covered, f"nothing of {entry} is erased")
+    return f"{len(covered)} facts of {entry} in {stream} are erased"
+
+
+def _check_against_heads(receipt: Mapping[str, Any], links: Sequence[bytes], heads: Sequence[Mapping[str, Any]]) -> str:
+    """Compare the links of a receipt's slot with the signed heads, and describe the result. Raises Refused.
+
+    A head signed after the receipt may count more facts, because the slot has grown. If an earlier head does, the
+    receipt is from a truncated log.
+    """
+    slot = receipt["slot"]["slot"]
+    agreed = too_new = 0
     for head in heads:
-        slot_head = head["slots"].get(str(slot["slot"]))
-        if slot_head and head["created"] > receipt["created"] and slot_head["facts"] > len(ordinals):
-            later += 1
-        elif slot_head:
-            check_slot(slot["slot"], ordinals, slot_head, f"head {head['number']} of {head['created']}")
+        slot_head = head["slots"].get(str(slot))
+        if not slot_head:
+            continue
+        if head["created"] > receipt["created"] and slot_head["facts"] > len(links):
+            too_new += 1
+        else:
+            check_slot(slot, links, slot_head, f"head {head['number']} of {head['created']}")
             agreed += 1
+
     refuse_if(
-        later and not agreed,
+        too_new and not agreed,
         "all heads are newer than the receipt, and none can be compared with it: ask for a new receipt",
     )
-    subject = stream if entry is None else f"{entry} in {stream}"
-    summary = f"{len(covered_facts)} facts of {subject} are erased" + (
-        f", with {person_records} records of this person" if person_records else ""
-    )
-    summary += _check_search(receipt, person_records)
-    actors = {fact["headers"]["actor"] for fact in receipt["erasures"]}
-    askers = sorted(actor for actor in actors if not actor.startswith("worker/"))
-    summary += f"; asked for by {', '.join(askers)}" if askers else ""
-    summary += f"; {agreed} signed heads agree" if agreed else ""
-    return summary + (f", {later} are too new to compare" if later else "")
+    summary = f"; {agreed} signed heads agree" if agreed else ""
+    return summary + (f", {too_new} are too new to compare" if too_new else "")
 
 
 # ---- the command line ------------------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ _ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRang
 
 
 class LeftoverCheck:
-    """Notes the erasures among a partition's commands and facts, which come in the order of the log."""
+    """Records the erasures among a partition's commands and facts, which come in the order of the log."""
 
     def __init__(self, state: StateReader) -> None:
         """All facts are folded into `state`."""
@@ -45,8 +45,8 @@ class LeftoverCheck:
         self._finished: dict[bytes, tuple[float, str]] = {}
         """By the hash of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
 
-    def note_command(self, record: CommandRecord) -> None:
-        """Record a command if it erases an owner or a whole space. Call this before `note_fact` for its facts."""
+    def record_command(self, record: CommandRecord) -> None:
+        """Record a command if it erases an owner or a whole space. Call this before `record_fact` for its facts."""
         if record.value is None or record.headers.get("ce_type") not in _ERASING_TYPES:
             return
         with suppress(Malformed, OverflowError):  # Anybody may publish a command.
@@ -62,20 +62,20 @@ class LeftoverCheck:
                 case _:
                     pass
 
-    def note_fact(self, fact: Fact) -> None:
+    def record_fact(self, fact: Fact) -> None:
         """Record a fact if it begins or finishes such an erasure."""
         match fact.payload:
             case OwnerErased(agent=agent, invoker=invoker) as erasure:
                 hashed = hash_owner(self._state, fact.tenant, agent, invoker)
                 self._begun[own_id(fact.stream)[_TIMELESS]] = hashed, erasure.bound(fact.ordinal)
             case OwnerClosed(took=[hiding, *_]) if begun := self._begun.pop(own_id(fact.stream)[_TIMELESS], None):
-                self._note_finished(begun[0], min(begun[1], hiding.ordinal), fact)
+                self._record_finished(begun[0], min(begun[1], hiding.ordinal), fact)
             case SpaceErased(ended=True) if fact.command == self._whole_space_command:
-                self._note_finished(hash_space(self._state, own_id(fact.stream)), fact.ordinal, fact)
+                self._record_finished(hash_space(self._state, own_id(fact.stream)), fact.ordinal, fact)
             case _:
                 pass
 
-    def _note_finished(self, hashed: bytes, below: float, closing: Fact) -> None:
+    def _record_finished(self, hashed: bytes, below: float, closing: Fact) -> None:
         self._finished[hashed] = max(self._finished.get(hashed, (0, "")), (below, closing.stream))
 
     def describe_leftovers(self) -> Iterator[str]:

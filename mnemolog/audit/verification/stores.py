@@ -11,7 +11,7 @@ fold, do not count as differences.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -270,44 +270,60 @@ async def compare_vectors(
     With `embeddings`, each memory's text is embedded again, and compared with its vector. Mismatches are added to
     `differences`.
     """
-    checkpoints = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
-    expected_vectors = SpillingDict[tuple[int, ExpectedVector]]()
-    recently_removed = SpillingDict[None]()
-    for partition, partition_memories in memories.items():
-        expected_vectors.update(
-            (identifier, (partition, expected)) for identifier, expected in partition_memories.wanted.items()
-        )
-        recently_removed.update(
-            (identifier, None)
-            for identifier, offset in partition_memories.gone.items()
-            if offset >= checkpoints[partition]
-        )
+    expected, unsettled = await _split_at_checkpoints(vectors, memories)
+
+    # Each point takes its memory out of `expected`, which leaves the memories without a vector.
     compared = 0
-    wrong = dict[str, str]()
+    wrong: dict[str, str] = {}
     async for point in vectors.points():
         compared += 1
-        partition, memory = expected_vectors.pop(point.id, (-1, None))
-        if memory is None:
-            if point.id not in recently_removed and (text := _compare_message_point(point, memories.values(), vectors)):
+        if memory := expected.pop(point.id, None):
+            if text := _compare_point(point, memory, vectors):
                 wrong[point.id] = text
-        elif memory.offset < checkpoints[partition] and (text := _compare_point(point, memory, vectors)):
+            elif embeddings is not None:
+                embeddings.add(point, memory.content)
+        elif point.id not in unsettled and (text := _compare_message_point(point, memories.values(), vectors)):
             wrong[point.id] = text
-        elif memory.offset < checkpoints[partition] and embeddings is not None:
-            embeddings.add(point, memory.content)
-    for identifier in embeddings.finish() if embeddings else ():
-        wrong[identifier] = f"vector {identifier} does not match its memory's text"
-    for identifier, (partition, memory) in expected_vectors.items():
-        if memory.offset < checkpoints[partition]:
-            wrong[identifier] = f"memory {identifier} has no vector"
-    # Facts after the fold may have changed these vectors meanwhile, which is no fault.
-    for partition, partition_memories in memories.items() if wrong else ():
+
+    if embeddings is not None:
+        for identifier in embeddings.finish():
+            wrong[identifier] = f"vector {identifier} does not match its memory's text"
+    for identifier in expected:
+        wrong[identifier] = f"memory {identifier} has no vector"
+
+    if wrong:
+        await _drop_changed_meanwhile(log, memories, wrong)
+    for text in wrong.values():
+        differences.wrong(text)
+    return compared
+
+
+async def _split_at_checkpoints(
+    vectors: StoredVectors, memories: Mapping[int, Memories]
+) -> tuple[MutableMapping[str, ExpectedVector], Container[str]]:
+    """Return the vectors that the index must have, and the ids whose last change it may not have seen yet."""
+    expected = SpillingDict[ExpectedVector]()
+    unsettled = SpillingDict[None]()
+    for partition, partition_memories in memories.items():
+        checkpoint = await vectors.checkpoint(partition) or 0
+        for identifier, memory in partition_memories.wanted.items():
+            if memory.offset < checkpoint:
+                expected[identifier] = memory
+            else:
+                unsettled[identifier] = None
+        for identifier, removal_offset in partition_memories.gone.items():
+            if removal_offset >= checkpoint:
+                unsettled[identifier] = None
+    return expected, unsettled
+
+
+async def _drop_changed_meanwhile(log: Facts, memories: Mapping[int, Memories], wrong: dict[str, str]) -> None:
+    """Remove from `wrong` the vectors that facts after the fold may have changed, which is no fault."""
+    for partition, partition_memories in memories.items():
         async for page in pages(log, partition, partition_memories.offset):
             for record in page:
                 for identifier in _list_changed(record):
                     wrong.pop(identifier, None)
-    for text in wrong.values():
-        differences.wrong(text)
-    return compared
 
 
 def _list_changed(record: FactRecord) -> list[str]:
