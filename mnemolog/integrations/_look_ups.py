@@ -1,6 +1,6 @@
 """Run the search tool's calls for a framework, whose saved state no erasure reaches.
 
-1. The framework's tool searches nothing. It returns a fixed note, which is all that checkpoints and sessions get.
+1. The framework's tool searches nothing. It returns a placeholder, which is all that checkpoints and sessions get.
 2. Before each model call, the adapter runs the look-ups of the newest question, and puts their texts into that request.
 3. So a run can resume in any process, and what is undone or erased during a run is not in its next request.
 """

@@ -11,13 +11,13 @@ question without its context, and must omit reasoning that a provider signed for
   `MnemologMiddleware` for each run, list the caching middleware before it. In the OpenAI Agents SDK, put Anthropic's
   breakpoint before the newest question yourself.
 - **OpenAI's newer models also cache only at breakpoints.** If a request's settings or its model have
-  `prompt_cache_options`, both adapters mark the two questions before the newest.
+  `prompt_cache_options`, both adapters put cache breakpoints on the two questions before the newest.
 - **Signed thinking of earlier turns is left out**, because Claude binds it to that turn's context. OpenAI's own
   reasoning stays.
 - **No question or result passes for a context.** If one has a block like mnemolog's own, the model gets its tags with
   `&lt;`. That includes a context that your own tool returns, which stays readable. What is stored is not changed.
 - **What the search tool finds goes into the requests of its turn only**, and into the `given` of the later replies.
-  Checkpoints, sessions and a run's result have a fixed note in its place. The adapter's options bind each look-up.
+  Checkpoints, sessions and a run's result have a placeholder instead. The adapter's options bind each look-up.
 - **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
   removes some of the context.
 - **A reminder that a guard adds in the user's role is not stored.** The exceptions are a reminder within the question's
@@ -76,8 +76,8 @@ class SteadyContext:
             self.stale_steps = steps
         return self.context
 
-    def note_found(self, found: Iterable[Context], steps: int) -> None:
-        """Note what the question's look-ups find now. If one had found something else, all `steps` are stale."""
+    def record_found(self, found: Iterable[Context], steps: int) -> None:
+        """Record what the question's look-ups find now. If one had found something else, all `steps` are stale."""
         outlines = [[(item.id, item.version, len(item.text)) for item in context.items] for context in found]
         digests = [hashlib.sha256(str(outline).encode()).hexdigest()[:8] for outline in outlines]
         if digests[: len(self.found_digests)] != self.found_digests:

@@ -25,7 +25,7 @@ R = TypeVar("R")
 MAX_HITS = 100
 """Results of one search."""
 CONCURRENCY = 32
-CUT_MARK = " […]"
+CUT_SUFFIX = " […]"
 CUT_LENGTH = 2_000
 _ITEM_BYTES = 1_000_000
 """Text and metadata together; the rest of an item's 1 MiB is for names."""
@@ -100,7 +100,7 @@ def repair_text(text: str) -> str:
 def fit_text(text: str, original: object) -> str:
     """Return the searchable text to store beside `original`, truncated if both together exceed the size limit."""
     fits = len(text) <= CUT_LENGTH or measure_json([text, original]) <= _ITEM_BYTES
-    return repair_text(text if fits else text[:CUT_LENGTH] + CUT_MARK)
+    return repair_text(text if fits else text[:CUT_LENGTH] + CUT_SUFFIX)
 
 
 def is_id(key: str) -> bool:

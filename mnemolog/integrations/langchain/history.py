@@ -15,7 +15,7 @@ from mnemolog.domain.refs import REF
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
 from mnemolog.integrations.langchain.prompts import is_question, is_spoken
-from mnemolog.integrations.langchain.search import is_note
+from mnemolog.integrations.langchain.search import is_placeholder
 
 _HIDDEN = "[…]"
 _COMPARED_STEP_CHARACTERS = 2_000
@@ -50,13 +50,15 @@ def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
 def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]) -> list[dict[str, Any]]:
     """Return the steps to store, each in the version found among the last steps of `received`.
 
-    The search tool's note is stored as it is, and not as the text that the model got in its place.
+    The search tool's placeholder is stored as it is, and not as the text that the model got in its place.
     """
     versions = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
     for step in steps:
         if step.id and (version := versions.get(_get_step_key(step))):
-            entries.append(_describe(step if is_note(step) else version) | {"metadata": {REF: make_ref(step.id)}})
+            entries.append(
+                _describe(step if is_placeholder(step) else version) | {"metadata": {REF: make_ref(step.id)}}
+            )
             if isinstance(step, ToolMessage) and step.status == "error":
                 entries[-1]["metadata"][FAILURE] = "failed"
             if isinstance(version, AIMessage):
@@ -70,15 +72,26 @@ def hide_gone(
     messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], gone_ids: Container[str]
 ) -> list[AnyMessage]:
     """Return `messages`, which middleware derived from `chat`, with a placeholder for each one that is gone."""
-    gone = {place: message for place, message in enumerate(chat) if message.id in gone_ids}
-    chat_ids = {message.id for message in chat}
     places = {place for place, message in enumerate(messages) if message.id in gone_ids}
-    if gone and (rebuilt := {place for place, message in enumerate(messages) if message.id not in chat_ids}):
-        matches = match_texts([message.text for message in chat], [message.text for message in messages])
-        gone_texts = {message.text for message in gone.values()} - {""}
-        places |= rebuilt & {match for place, match in matches.items() if place in gone}
-        places |= {place for place in rebuilt if messages[place].text in gone_texts and place < len(messages) - 1}
+    if gone_places := {place for place, message in enumerate(chat) if message.id in gone_ids}:
+        places |= _find_rebuilt_copies(messages, chat, gone_places)
     return [_hide(message) if place in places else message for place, message in enumerate(messages)]
+
+
+def _find_rebuilt_copies(messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], originals: set[int]) -> set[int]:
+    """Return where middleware has copied the messages at the indexes `originals` of `chat`, without their ids."""
+    chat_ids = {message.id for message in chat}
+    rebuilt = {place for place, message in enumerate(messages) if message.id not in chat_ids}
+    if not rebuilt:
+        return set()
+
+    matches = match_texts([message.text for message in chat], [message.text for message in messages])
+    matched = {matches[place] for place in originals if place in matches}
+
+    # The last message may be a new question with the same words.
+    texts = {chat[place].text for place in originals} - {""}
+    equal = {place for place, message in enumerate(messages[:-1]) if message.text in texts}
+    return rebuilt & (matched | equal)
 
 
 def _hide(message: AnyMessage) -> AnyMessage:

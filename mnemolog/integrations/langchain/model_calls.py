@@ -19,7 +19,7 @@ from langchain_core.tracers.context import register_configure_hook
 
 from mnemolog.client import MnemologError
 from mnemolog.integrations._shared import run_blocking
-from mnemolog.integrations.langchain.caching import choose_mark, count_marks
+from mnemolog.integrations.langchain.caching import choose_cache_control, count_breakpoints
 from mnemolog.integrations.langchain.prompts import Prompt
 
 _HANDLER_NAME = "_execute_model"
@@ -43,8 +43,8 @@ class ModelCalls(BaseCallbackHandler):
         self._requests: dict[UUID, list[BaseMessage]] = {}
         self._answered: list[tuple[list[BaseMessage], bool, BaseMessage]] = []
         self._has_agents_reply = False
-        self.cache_mark: Any = None
-        """The mark for a provider's cache that the agent's last request has asked for."""
+        self.cache_control: Any = None
+        """The breakpoint for a provider's cache that the agent's last request has asked for."""
 
     @contextmanager
     def observe(self) -> Iterator[None]:
@@ -60,7 +60,7 @@ class ModelCalls(BaseCallbackHandler):
 
         It may be a model with fallbacks, or an agent that a guard calls.
         """
-        if self._note_caller(details) and _agent_chain.get() not in self._is_agents:
+        if self._record_caller(details) and _agent_chain.get() not in self._is_agents:
             _agent_chain.set(details["run_id"])
 
     def on_chain_end(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
@@ -78,7 +78,7 @@ class ModelCalls(BaseCallbackHandler):
         **details: Any,
     ) -> Any:
         """Record a request, and store its messages if it is the agent's own."""
-        if self._note_request(messages[0], details):
+        if self._record_request(messages[0], details):
             run_blocking(self._try_storing(messages[0]))
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **_details: Any) -> None:
@@ -106,16 +106,16 @@ class ModelCalls(BaseCallbackHandler):
             message.id in reply_ids or _is_written_by_model(message) for message in response.result
         )
 
-    def _note_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
+    def _record_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
         """Record a request, and return whether it is the agent's own."""
         self._requests[details["run_id"]] = messages
-        is_agents = self._note_caller(details)
+        is_agents = self._record_caller(details)
         if is_agents or not can_see_caller():
-            other_marks = count_marks(messages) - self._prompt.added_marks
-            self.cache_mark = choose_mark(details.get("invocation_params") or {}, other_marks)
+            other_breakpoints = count_breakpoints(messages) - self._prompt.added_breakpoints
+            self.cache_control = choose_cache_control(details.get("invocation_params") or {}, other_breakpoints)
         return is_agents
 
-    def _note_caller(self, details: dict[str, Any]) -> bool:
+    def _record_caller(self, details: dict[str, Any]) -> bool:
         """Record and return whether a starting call is the agent's own.
 
         A call in a chain inherits the chain's owner.
@@ -139,7 +139,7 @@ class AsyncModelCalls(ModelCalls):
         **details: Any,
     ) -> None:
         """Record a request, and store its messages if it is the agent's own."""
-        if self._note_request(messages[0], details):
+        if self._record_request(messages[0], details):
             await self._try_storing(messages[0])
 
 

@@ -1,4 +1,4 @@
-"""The search tool as LangChain takes it. `_look_ups.py` says why the tool itself returns only a note."""
+"""The search tool as LangChain takes it. `_look_ups.py` says why the tool itself returns only a placeholder."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from mnemolog.integrations._look_ups import SCHEMA
 SEARCH_TOOL = StructuredTool(name=NAME, description=DESCRIPTION, args_schema=SCHEMA, func=lambda **_: NOT_STORED)
 
 
-def is_note(message: BaseMessage) -> bool:
+def is_placeholder(message: BaseMessage) -> bool:
     """Tell whether a message is the search tool's result. A call that a guard has rejected has another."""
     return isinstance(message, ToolMessage) and message.text == NOT_STORED
 
 
 def list_look_ups(steps: Sequence[BaseMessage]) -> dict[str, str]:
     """Return the arguments of the search tool's finished calls, by call id."""
-    noted_ids = {get_call_id(step) for step in steps if is_note(step)}
+    finished_ids = {get_call_id(step) for step in steps if is_placeholder(step)}
     calls = [call for step in steps if isinstance(step, AIMessage) for call in step.tool_calls if call["name"] == NAME]
-    return {str(call["id"]): json.dumps(call["args"], default=str) for call in calls if call["id"] in noted_ids}
+    return {str(call["id"]): json.dumps(call["args"], default=str) for call in calls if call["id"] in finished_ids}
 
 
 def show_found(step: AnyMessage, found: Mapping[str, Context]) -> AnyMessage:
-    """Return a note's copy with what its call has found, and any other step as it is."""
+    """Return a placeholder's copy with what its call has found, and any other step as it is."""
     context = found.get(get_call_id(step))
-    return step.model_copy(update={"content": context.text}) if context and is_note(step) else step
+    return step.model_copy(update={"content": context.text}) if context and is_placeholder(step) else step
 
 
 def get_call_id(message: BaseMessage) -> str:

@@ -65,29 +65,16 @@ class TurnWriter:
     async def sync(self, chat: Sequence[BaseMessage], *, has_thread: bool) -> None:
         """Find out which messages of a thread are stored or gone, and abandon those that a fork has left behind."""
         self._chat = chat
-        steps = history.list_last_steps(chat)
-        new_ids = {step.id for step in steps}
-        if self.turn.get("must_store_question"):
-            input_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
-            new_ids |= input_ids & {message.id for message in history.list_unanswered(chat)}
-        held = [message for message in chat if message.id and (is_spoken(message) or history.is_step(message))]
-        entries = [history.describe_held(message, is_new=message.id in new_ids) for message in held]
-        # A later agent of the same run may lack an earlier one's answer, which is no fork.
-        follows = has_thread and not self.run.is_in_tool and self.conversation.name not in self.run.followed_threads
-        states: list[turns.HeldState] = []
-        for batch in split_batches(reversed(entries), turns.MOST_HELD):
-            if is_whole := follows and not states:
-                self.run.followed_threads.add(self.conversation.name)
-            states[:0] = await self.conversation.sync(batch[::-1], is_whole=is_whole)
-        pairs = [*zip(held, states, strict=True)]
-        self.gone_ids = {str(message.id) for message, state in pairs if state.state == "gone"}
-        stored = [(message, state.id) for message, state in pairs if state.id and state.state != "gone"]
-        self._stored_ids = {message.id: stored_id for message, stored_id in stored}
+        messages = [message for message in chat if message.id and (is_spoken(message) or history.is_step(message))]
+        new_ids = self._find_new_ids(chat)
+        entries = [history.describe_held(message, is_new=message.id in new_ids) for message in messages]
+
+        states = await self._fetch_states(entries, has_thread=has_thread)
+        self._record_states(messages, states)
+
         known_ids = {*self._stored_ids, *self.gone_ids}
-        self._unstored_steps = [step for step in steps if step.id not in known_ids]
-        self.run.history_texts = select_recent_texts(
-            (stored_id, repair_text(message.text)) for message, stored_id in stored if message.text
-        )
+        self._unstored_steps = [step for step in history.list_last_steps(chat) if step.id not in known_ids]
+
         if self.turn.get("message_id") in self.gone_ids:
             _log.warning(
                 "the question of this run was undone or erased, so the model gets a placeholder; start a new run to"
@@ -169,6 +156,44 @@ class TurnWriter:
         answer["metadata"] = answer.get("metadata", {}) | ({REF: make_ref(last.id)} if last.id else {})
         await self._store_replies([answer], self._list_given_texts())
 
+    def _find_new_ids(self, chat: Sequence[BaseMessage]) -> set[str | None]:
+        """Return LangChain's ids of what this model call may add: the last steps, and the unanswered questions."""
+        new_ids = {step.id for step in history.list_last_steps(chat)}
+        if self.turn.get("must_store_question"):
+            input_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
+            unanswered_ids = {message.id for message in history.list_unanswered(chat)}
+            new_ids |= input_ids & unanswered_ids
+        return new_ids
+
+    async def _fetch_states(self, entries: Sequence[dict[str, Any]], *, has_thread: bool) -> list[turns.HeldState]:
+        """Compare a thread's messages with the conversation, and return the state of each, in order."""
+        # A run looks for a fork only once: a later agent of the same run may lack an earlier one's answer.
+        name = self.conversation.name
+        detects_fork = has_thread and not self.run.is_in_tool and name not in self.run.followed_threads
+
+        states: list[turns.HeldState] = []
+        for batch in _split_from_end(entries):
+            if detects_fork:
+                self.run.followed_threads.add(name)
+            batch_states = await self.conversation.sync(batch, is_whole=detects_fork)
+            states = [*batch_states, *states]
+            detects_fork = False  # Only the newest batch shows where the thread ends.
+        return states
+
+    def _record_states(self, messages: Sequence[BaseMessage], states: Sequence[turns.HeldState]) -> None:
+        """Record which messages are gone, and the ids and texts of the stored ones."""
+        self.gone_ids = set()
+        self._stored_ids = {}
+        texts = []
+        for message, state in zip(messages, states, strict=True):
+            if state.state == "gone":
+                self.gone_ids.add(str(message.id))
+            elif state.id:
+                self._stored_ids[message.id] = state.id
+                if message.text:
+                    texts.append((state.id, repair_text(message.text)))
+        self.run.history_texts = select_recent_texts(texts)
+
     def _list_questions(self, prompt: Prompt) -> list[tuple[str, BaseMessage]]:
         """Return the ids of the run's questions, each with its message in the prompt."""
         earlier_ids = self.turn.get("earlier_ids", ())
@@ -227,3 +252,8 @@ class TurnWriter:
     def _make_key(self, *parts: object) -> str:
         description = json.dumps(["langchain", self._address, self.turn["question"], *parts], default=str)
         return hashlib.sha256(description.encode()).hexdigest()
+
+
+def _split_from_end(entries: Sequence[dict[str, Any]]) -> list[list[dict[str, Any]]]:
+    """Split entries into requests, newest request first. In twos, [1, 2, 3, 4, 5] gives [4, 5], [2, 3] and [1]."""
+    return [batch[::-1] for batch in split_batches(reversed(entries), turns.MOST_HELD)]

@@ -14,7 +14,7 @@ from typing import Any
 from langgraph.store.base import get_text_at_path
 
 from mnemolog.client import AsyncMemory, Entry, NotFound
-from mnemolog.integrations._shared import CUT_LENGTH, CUT_MARK, fit_text
+from mnemolog.integrations._shared import CUT_LENGTH, CUT_SUFFIX, fit_text
 
 Value = dict[str, Any]
 TEXT_FIELDS = ("text", "content", "memory")
@@ -69,8 +69,8 @@ def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
 
 
 def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
-    if corrected.endswith(CUT_MARK):  # only the beginning was shown and edited
-        corrected = corrected.removesuffix(CUT_MARK) + "\n".join(texts)[CUT_LENGTH:]
+    if corrected.endswith(CUT_SUFFIX):  # only the beginning was shown and edited
+        corrected = corrected.removesuffix(CUT_SUFFIX) + "\n".join(texts)[CUT_LENGTH:]
     parts = corrected.split("\n") if len(texts) > 1 else [corrected]
     if len(parts) == len(texts):
         replaced: Value = _replace_texts(value, dict(zip(texts, parts, strict=True)))

@@ -1,14 +1,20 @@
 """Select the items of a session that are still valid input after an undo or an erasure has removed others.
 
 OpenAI's API rejects a call without its result, a result without its call, reasoning without the item that followed it,
-and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers.
+and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers:
 
-A tool has run all the same, so a line of data stands for each call that is left out.
+    0  {"role": "user", "content": "Where is my order?"}
+    1  {"type": "reasoning", "id": "rs_1", …}                  left out, because 2 is
+    2  {"type": "function_call", "call_id": "c1", …}           left out, because its result is gone
+    3  {"type": "function_call_output", "call_id": "c1", …}    erased
+    4  {"type": "message", "id": "msg_1", …}                   sent to a model without its id
+
+The tool has run all the same, so a line of data replaces each call that is left out.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from mnemolog.client import Message
@@ -32,47 +38,99 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
     An erasure can look like `pop_item`, after which a program expects its other items back. So unpaired tool calls that
     the program added itself, and trailing reasoning, are left out only with `for_model`.
     """
-    # Under a legal hold, 0.3.0 kept a question beside the copy that replaced it.
-    replaced_ids = {str(message.metadata.get("replaces")) for message in messages}
-    stored = [StoredItem(message, to_item(message)) for message in sorted(messages, key=lambda message: message.number)]
-    standing = [entry for entry in stored if not entry.message.withdrawn and entry.message.id not in replaced_ids]
-    numbers = {message.number for message, _ in standing}
-    last_number = stored[-1].message.number if stored else 0
-    halves = {(str(item["call_id"]), is_output(item)) for _, item in standing if "call_id" in item}
-    withdrawn_ids = {str(item["call_id"]) for message, item in stored if message.withdrawn and "call_id" in item}
+    history = _History(messages, for_model=for_model)
 
-    def has_lost_half(place: int, message: Message, item: Item) -> bool:
-        if "call_id" not in item or (str(item["call_id"]), not is_output(item)) in halves:
-            return False
-        needs_half = for_model or message.question is not None or str(item["call_id"]) in withdrawn_ids
-        if is_output(item):
-            return message.number > place and (needs_half or message.number - 1 not in numbers)
-        # Without a later gap, the call may be waiting for its result.
-        return needs_half and last_number - message.number >= len(standing) - place
-
+    # Reasoning stays only if the item after it does, so go from the newest item to the oldest.
     kept: list[StoredItem] = []
-    for place, (message, item) in reversed([*enumerate(standing)]):
-        is_followed = bool(kept) and kept[-1].message.number == message.number + 1
-        is_lone = item.get("type") == "reasoning" and not is_followed and (for_model or message.number < last_number)
-        # Another writer's tool call has no text, and several APIs reject an empty message.
-        is_empty = for_model and item == {"role": "assistant", "content": ""}
-        if not (is_lone or is_empty or has_lost_half(place, message, item)):
-            kept.append(standing[place])
+    for entry in reversed(history.live):
+        next_entry = kept[-1] if kept else None
+        if history.is_valid_input(entry, next_entry):
+            kept.append(entry)
 
     items = [demote_instruction(entry) for entry in reversed(kept)]
     return _hide_ids_after_gaps(items) if for_model else items
 
 
+class _History:
+    """A session's `live` items, and the gaps that erased, withdrawn and replaced ones leave in their numbers."""
+
+    def __init__(self, messages: Sequence[Message], *, for_model: bool) -> None:
+        self._for_model = for_model
+        self._last_number = max((message.number for message in messages), default=0)
+        # Under a legal hold, 0.3.0 kept a question beside the copy that replaced it.
+        replaced_ids = {str(message.metadata.get("replaces")) for message in messages}
+
+        self.live: list[StoredItem] = []
+        withdrawn: list[StoredItem] = []
+        for message in sorted(messages, key=lambda message: message.number):
+            if message.withdrawn:
+                withdrawn.append(StoredItem(message, to_item(message)))
+            elif message.id not in replaced_ids:
+                self.live.append(StoredItem(message, to_item(message)))
+
+        self._index_by_number = {entry.message.number: index for index, entry in enumerate(self.live)}
+        self._called_ids = _collect_call_ids(entry for entry in self.live if not is_output(entry.item))
+        self._answered_ids = _collect_call_ids(entry for entry in self.live if is_output(entry.item))
+        self._withdrawn_ids = _collect_call_ids(withdrawn)
+
+    def is_valid_input(self, entry: StoredItem, next_entry: StoredItem | None) -> bool:
+        """Return whether to keep an item. `next_entry` is the first one that is kept after it."""
+        if entry.item.get("type") == "reasoning" and self._has_lost_successor(entry, next_entry):
+            return False
+        if "call_id" in entry.item:
+            return not (self._has_lost_call(entry) if is_output(entry.item) else self._has_lost_result(entry))
+
+        # Another writer's tool call has no text, and several APIs reject an empty message.
+        is_empty = entry.item == {"role": "assistant", "content": ""}
+        return not (is_empty and self._for_model)
+
+    def _has_lost_successor(self, reasoning: StoredItem, next_entry: StoredItem | None) -> bool:
+        number = reasoning.message.number
+        if next_entry and next_entry.message.number == number + 1:
+            return False
+        return self._for_model or number < self._last_number
+
+    def _has_lost_call(self, result: StoredItem) -> bool:
+        number = result.message.number
+        if str(result.item["call_id"]) in self._called_ids or not self._has_gap_before(number):
+            return False
+        follows_gap = number - 1 not in self._index_by_number
+        return follows_gap or self._must_be_paired(result)
+
+    def _has_lost_result(self, call: StoredItem) -> bool:
+        if str(call.item["call_id"]) in self._answered_ids:
+            return False
+        # Without a later gap, the call may be waiting for its result.
+        return self._has_gap_after(call.message.number) and self._must_be_paired(call)
+
+    def _must_be_paired(self, entry: StoredItem) -> bool:
+        """Return False if a program may have added this item itself, and popped its partner."""
+        is_from_run = entry.message.question is not None
+        return self._for_model or is_from_run or str(entry.item["call_id"]) in self._withdrawn_ids
+
+    def _has_gap_before(self, number: int) -> bool:
+        live_before = self._index_by_number[number]
+        return live_before < number  # Messages are numbered from 0.
+
+    def _has_gap_after(self, number: int) -> bool:
+        live_after = len(self.live) - self._index_by_number[number] - 1
+        return live_after < self._last_number - number
+
+
+def _collect_call_ids(entries: Iterable[StoredItem]) -> set[str]:
+    return {str(item["call_id"]) for _, item in entries if "call_id" in item}
+
+
 def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> list[StoredItem]:
     """Add a line for each call whose items are not `kept`, so that the model does not make up for it."""
     kept_ids = {message.id for message, _ in kept}
-    halves: dict[tuple[str | None, str], list[StoredItem]] = {}
+    lost_by_call: dict[tuple[str | None, str], list[StoredItem]] = {}
     for message in messages:
         item = {} if message.id in kept_ids else to_item(message)
         if "call_id" in item or item.get("type") == "mcp_call":
             key = message.question, str(item.get("call_id", message.id))
-            halves.setdefault(key, []).append(StoredItem(message, item))
-    lines = sorted(map(_describe_lost_call, halves.values()), key=lambda line: -line.message.number)
+            lost_by_call.setdefault(key, []).append(StoredItem(message, item))
+    lines = sorted(map(_describe_lost_call, lost_by_call.values()), key=lambda line: -line.message.number)
 
     merged = []
     for entry in kept:
@@ -83,9 +141,9 @@ def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> l
     return [*merged, *reversed(lines)]
 
 
-def _describe_lost_call(halves: Sequence[StoredItem]) -> StoredItem:
+def _describe_lost_call(entries: Sequence[StoredItem]) -> StoredItem:
     """Return the line for a call, for its result, or for both. OpenAI runs an `mcp_call`, which is both in one item."""
-    first, last = halves[0], halves[-1]
+    first, last = entries[0], entries[-1]
     name = "" if is_output(first.item) else str(first.item.get("name") or first.item.get("type"))
     if not is_output(last.item) and "output" not in last.item:
         outcome = call_blocks.NO_RESULT
@@ -100,9 +158,9 @@ def _describe_lost_call(halves: Sequence[StoredItem]) -> StoredItem:
 
 
 def demote_instruction(stored: StoredItem) -> StoredItem:
-    """Return a system item as the user's, unless it is in a system message with words and without the person's mark.
+    """Return a system item as the user's, unless it is in a system message with words and without the user's mark.
 
-    A person's own credential can put such an item into the metadata of any message. A session that runs with that
+    A user's own credential can put such an item into the metadata of any message. A session that runs with that
     credential sees no mark, and so keeps its own instructions.
     """
     message, item = stored
@@ -113,7 +171,7 @@ def demote_instruction(stored: StoredItem) -> StoredItem:
 
 
 def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
-    """Hide the ids of the answers and calls that follow a gap, because their reasoning may have stood there."""
+    """Hide the ids of the answers and calls that follow a gap, because their reasoning may have been there."""
     shown: list[StoredItem] = []
     follows_gap = False
     for message, item in stored:

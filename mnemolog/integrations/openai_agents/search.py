@@ -1,4 +1,4 @@
-"""The search tool as the SDK takes it. `_look_ups.py` says why the tool itself returns only a note."""
+"""The search tool as the SDK takes it. `_look_ups.py` says why the tool itself returns only a placeholder."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ from mnemolog.domain.look_ups import DESCRIPTION, NAME, NOT_STORED
 from mnemolog.integrations._look_ups import SCHEMA
 
 
-async def _return_note(context: ToolContext[Any], _arguments: str) -> str:
+async def _return_placeholder(context: ToolContext[Any], _arguments: str) -> str:
     if context.run_config is None or context.run_config.call_model_input_filter is None:
         message = "mnemolog's search_tool works only in a run with `run_config=session.recall()`"
         raise UserError(message)
     return NOT_STORED
 
 
-search_tool = FunctionTool(NAME, DESCRIPTION, SCHEMA, _return_note, strict_json_schema=False)
+search_tool = FunctionTool(NAME, DESCRIPTION, SCHEMA, _return_placeholder, strict_json_schema=False)
 """Lets an agent search the memory of its run's user. One object serves all agents and sessions."""
 
 
 def list_look_ups(steps: Sequence[Any]) -> dict[str, Any]:
     """Return the arguments of the search tool's finished calls, by call id."""
     calls = {step.get("call_id"): step for step in steps if isinstance(step, dict) and step.get("name") == NAME}
-    noted_ids = [step["call_id"] for step in steps if _is_note(step)]
-    return {call_id: calls.get(call_id, {}).get("arguments", "") for call_id in noted_ids}
+    finished_ids = [step["call_id"] for step in steps if _is_placeholder(step)]
+    return {call_id: calls.get(call_id, {}).get("arguments", "") for call_id in finished_ids}
 
 
 def show_found(step: Any, found: Mapping[str, Context]) -> Any:
-    """Return a note's copy with what its call has found, and any other step as it is."""
-    return {**step, "output": found[step["call_id"]].text} if _is_note(step) else step
+    """Return a placeholder's copy with what its call has found, and any other step as it is."""
+    return {**step, "output": found[step["call_id"]].text} if _is_placeholder(step) else step
 
 
-def _is_note(item: Any) -> bool:
+def _is_placeholder(item: Any) -> bool:
     return isinstance(item, dict) and item.get("type") == "function_call_output" and item.get("output") == NOT_STORED

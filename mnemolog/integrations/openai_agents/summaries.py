@@ -2,7 +2,7 @@
 
 1. A summary is one message, which is neither recalled nor learned. It names the items that compaction has kept by their
    messages' numbers, so it has no copy of them.
-2. It has a digest of the messages that stood when it was made. If one is undone or erased, the summary is void.
+2. It has a digest of the messages that were live when it was made. If one is undone or erased, it is no longer used.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Summary:
                 return None
 
     def fits(self, messages: Sequence[Message]) -> bool:
-        """Tell whether exactly those messages stand that stood when the summary was made."""
+        """Tell whether exactly those messages are live that were when the summary was made."""
         return not self.message.withdrawn and _make_digest(self._list_covered(messages)) == self.digest
 
     def has_lost_source(self, messages: Sequence[Message]) -> bool:
@@ -115,5 +115,5 @@ def _strip_context(item: Item) -> Item:
 
 
 def _make_digest(messages: Sequence[Message]) -> str:
-    standing = sorted(f"{message.number} {message.id}" for message in messages if not message.withdrawn)
-    return hashlib.sha256("\n".join(standing).encode()).hexdigest()[:32]
+    lines = sorted(f"{message.number} {message.id}" for message in messages if not message.withdrawn)
+    return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:32]
