@@ -64,6 +64,7 @@ class AsyncPublisher:
         self._transport = None if isinstance(server, str) else self._open_transport()
         self._inbox = inbox
         self._closed = False
+        self._closing: Future[None] | None = None
         self._reset()
 
     async def __aenter__(self) -> Self:
@@ -123,8 +124,10 @@ class AsyncPublisher:
             async with asyncio.timeout(timeout):
                 while not await _scan(_are_answered, receipts):
                     self._check_open()
-                    transport = self._transport or await self._submit(self._connect_once)
-                    await asyncio.wrap_future(self._listeners.submit(_listen_briefly, transport, receipts, deadline))
+                    if self._transport is None:
+                        await self._submit(self._connect_once)
+                    listening = self._listeners.submit(_listen_briefly, self._connect_once(), receipts, deadline)
+                    await asyncio.wrap_future(listening)
         return await _scan(partial(collect_outcomes, timeout=timeout, inbox=self._inbox), receipts)
 
     def _check_open(self) -> None:
@@ -157,7 +160,7 @@ class AsyncPublisher:
         self._sender = ThreadPoolExecutor(1, "mnemolog-sender")
         self._listeners = ThreadPoolExecutor(_LISTENER_THREADS, "mnemolog-outcomes")
         self._jobs: set[Future[Any]] = set()
-        self._closing: Future[None] | None = None
+        self._closing = None
         self._lost: list[Receipt] = []
 
     def _reset_after_fork(self) -> None:
