@@ -21,8 +21,8 @@ _ADMONITIONS = frozenset(
 )
 """The kinds that Docusaurus, Sphinx and GitHub show as the title of an admonition without one."""
 _INDEPENDENT = re.compile(
-    r"tab|accordion|details|expand|collaps|toggle|faq|admonition|callout|alert|notice|aside|definition|field|update"
-    r"|^(?:if|ifversion|unless|raw|div|section|columns?|[:/])$",
+    r"tab|accordion|details|expand|collapse|collapsible|toggle|faq|admonition|callout|alert|notice|aside"
+    r"|definition|field|update|^(?:if|ifversion|unless|raw|div|section|columns?|[:/])$",
     re.IGNORECASE,
 )
 """In the names of containers that are no steps, such as `TabItem` and `ParamField`. Directives are `:` and `/`."""
