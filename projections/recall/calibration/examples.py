@@ -15,6 +15,8 @@ from numpy.typing import NDArray
 _EXAMPLES_FILE = Path(__file__).with_name("examples.toml")
 _FRAMES_FILE = Path(__file__).with_name("frames.toml")
 _MOST_ASIDES = 3
+_LAYOUT = "2"
+"""Raise this when the probes change in number or order, so that cached calibrations are fitted anew."""
 
 
 class Examples(NamedTuple):
@@ -83,9 +85,9 @@ def fill_frames() -> dict[str, str]:
 
 
 def hash_examples() -> str:
-    """Return a hash that changes with any example or frame."""
+    """Return a hash that changes with any example or frame, and with the layout of the probes."""
     texts = [path.read_text(encoding="utf-8") for path in (_EXAMPLES_FILE, _FRAMES_FILE)]
-    return hashlib.sha256("".join(texts).encode()).hexdigest()
+    return hashlib.sha256("".join([_LAYOUT, *texts]).encode()).hexdigest()
 
 
 def _split(texts: str) -> list[str]:

@@ -23,10 +23,8 @@ Matrix = NDArray[np.float32]
 
 LASTING, CHANGE, SECRET = -3, -2, -1
 """The last probes of a message: does it tell a lasting fact, tell of a change, or give a secret?"""
-PERSONAL, SMALL_TALK = -2, -1
-"""The last probes of a turn: does its answer depend on who asks, and is it small talk?"""
-TOLD_KINDS, NEEDED_KINDS = slice(LASTING), slice(PERSONAL)
-"""The first probes of both: one for each kind of fact, such as diet or home."""
+TOLD_KINDS = slice(LASTING)
+"""The first probes of a message: one for each kind of fact, such as diet or home."""
 _PENALTY, _SECRET_PENALTY = 1.5, 3.0
 """The ridge penalties, as multiples of the vectors' variance."""
 _CHANCE_PERCENTILE = 99.5
@@ -46,7 +44,7 @@ class Calibration(NamedTuple):
     """The result of `take_fingerprint`."""
 
     def probe_turn(self, vector: Sequence[float]) -> Matrix:
-        """Return the value of each probe for a turn."""
+        """Return how much a turn needs each kind of fact."""
         values: Matrix = np.vecdot(self.turn_probes[:, :-1], np.asarray(vector, np.float32)) + self.turn_probes[:, -1]
         return values
 
@@ -71,8 +69,6 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
-    is_personal = examples.mark("facts", "changes", "requests", "events")
-    turn_labels = np.column_stack([examples.kinds, is_personal, examples.mark("small_talk")])
     cosines = turn_vectors[examples.mark("passing")] @ message_vectors[examples.mark("facts", "events")].T
 
     secrets = [*np.where(examples.mark("secrets"), examples.texts, ""), *filled.values()]
@@ -83,7 +79,7 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
         fact_probes = _fit_fact_probes([_list_stored_tokens(message) for message in messages], examples)
         token_probes = np.vstack([fact_probes, _fit_secret_token_probe(all_messages, secrets)])
     return Calibration(
-        turn_probes=_fit_ridge(list(turn_vectors[:, None]), turn_labels),
+        turn_probes=_fit_ridge(list(turn_vectors[:, None]), examples.kinds),
         message_probes=message_probes,
         token_probes=token_probes,
         unrelated=np.percentile(cosines, [50, _CHANCE_PERCENTILE]).astype(np.float32),
