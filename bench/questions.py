@@ -17,10 +17,11 @@ from datetime import date, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mnemolog.projections.recall.days import find_days
-from mnemolog.projections.recall.overview import asks_for_overview
-from mnemolog.projections.recall.plans import find_asked_days, find_plan
-from mnemolog.projections.recall.wording import detect_languages, is_small_talk, split_words
+from mnemolog.recall.language.days import find_days
+from mnemolog.recall.language.wording import detect_languages, is_small_talk, split_words
+from mnemolog.recall.planning.asks_overview import asks_for_overview
+from mnemolog.recall.planning.asks_plans import find_asked_days
+from mnemolog.recall.sources.plans import find_plan
 
 _TODAY = date(2019, 3, 1)
 """The day on which all of Schema-Guided Dialogue takes place."""

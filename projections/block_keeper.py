@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.ports.storage import Span
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.projections.recall import message_table
+from mnemolog.projections.messages import table as message_table
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.views.keys import find_searched_kind
 from mnemolog.projections.words import owners

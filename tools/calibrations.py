@@ -9,10 +9,10 @@ import json
 import tempfile
 from pathlib import Path
 
-from mnemolog.projections.recall.calibration.calibrator import locate_shipped, write_calibration
-from mnemolog.projections.recall.calibration.fitting import fit_calibration
-from mnemolog.projections.recall.calibration.secret_wording import WORDING_FILE, fit_wording
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.calibration.calibrator import locate_shipped, write_calibration
+from mnemolog.recall.calibration.fitting import fit_calibration
+from mnemolog.recall.calibration.secret_wording import WORDING_FILE, fit_wording
 from mnemolog.settings.settings import Settings
 from tools.small_talk_centres import MODELS
 

@@ -16,9 +16,9 @@ from numpy.typing import NDArray
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding import model_hub
 from mnemolog.projections.embedding.model_traits import shorten_model_name
-from mnemolog.projections.recall.languages import ENGLISH
-from mnemolog.projections.recall.small_talk import CENTRES_FILE
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.language.lists import ENGLISH
+from mnemolog.recall.planning.small_talk import CENTRES_FILE
 from mnemolog.settings.settings import Settings
 
 MODELS = {"all-MiniLM-L6-v2": model_hub.ENGLISH, model_hub.MULTILINGUAL.repository: model_hub.MULTILINGUAL}

@@ -16,7 +16,7 @@ from bench.answers.prompts import format_question
 from bench.answers.scores import Score
 from bench.answers.systems import Systems, run_calls
 from mnemolog.client import Turn
-from mnemolog.projections.recall.token_count import estimate_tokens
+from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_ROUNDS = 3
 """How many of a reader's replies may call the tool."""

@@ -16,8 +16,8 @@ from bench.answers.people import Person, Question
 from bench.recall.peers import fill_lancedb
 from mnemolog import Memory
 from mnemolog.client import NotFound, Turn
-from mnemolog.projections.recall.token_count import estimate_tokens
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.packing.token_count import estimate_tokens
 from mnemolog.settings.settings import Settings
 
 SYSTEMS = ("none", "lancedb", "mnemolog", "tool")

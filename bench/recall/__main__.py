@@ -21,9 +21,9 @@ from bench.recall.data import Chat, read_chats, read_preferences, read_replies, 
 from bench.recall.peers import PACKAGES, PEERS
 from mnemolog import Memory
 from mnemolog.domain.ports.storage import Embedder
-from mnemolog.projections.recall.message_vectors import cut_for_model
-from mnemolog.projections.recall.token_count import estimate_tokens
+from mnemolog.projections.messages.vectors import cut_for_model
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.packing.token_count import estimate_tokens
 from mnemolog.settings.settings import Settings
 
 _CHATS_WITH_PREFERENCES = 4

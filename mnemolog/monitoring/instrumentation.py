@@ -29,7 +29,7 @@ from mnemolog.monitoring.logs import bind_trace_id
 from mnemolog.monitoring.metrics import Metrics, list_decisions, result_of
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.monitoring.tracing import NullTracing, OpenSpan, Tracing
-from mnemolog.projections.search import ScopedSearch
+from mnemolog.recall.search import ScopedSearch
 
 _request_log = logging.getLogger("mnemolog.requests")
 _SERVER_ERROR = 500

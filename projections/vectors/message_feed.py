@@ -29,7 +29,7 @@ from mnemolog.domain.values.packing import take_within
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.embedding.encoding import advance
 from mnemolog.projections.embedding.model_thread import ModelThread
-from mnemolog.projections.recall.message_vectors import MessageVectors, cut_for_model
+from mnemolog.projections.messages.vectors import MessageVectors, cut_for_model
 from mnemolog.projections.vectors.indexer import belongs_to_log
 from mnemolog.projections.vectors.message_indexer import encode_messages, make_message_point
 from mnemolog.projections.views import keys

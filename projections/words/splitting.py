@@ -98,3 +98,17 @@ def _compile_run_pattern() -> re.Pattern[str]:
     marks = "".join(character for character in others if is_word_character(character) and not is_unspaced(character))
     signs = "".join(character for character in others if is_unspaced(character) and not is_word_character(character))
     return re.compile(f"((?:(?![{signs}])[{UNSPACED}])++)|((?:[^\\W_{UNSPACED}]++|[{marks}])++)")
+
+
+def fold_text(text: str) -> str:
+    """Normalise a text for comparison, ignoring case and spacing."""
+    return " ".join(text.casefold().split())
+
+
+QUESTION_MARK = re.compile("[?\uff1f\u061f\u037e]|;(?<=[\u0386-\u03ce]{2};)")
+"""The Greek mark is typed as a semicolon, so one counts after a Greek word."""
+
+
+def has_question(text: str) -> bool:
+    """Tell whether a text has a question mark."""
+    return "?" in text or (not text.isascii() and QUESTION_MARK.search(text) is not None)

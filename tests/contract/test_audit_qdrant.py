@@ -17,11 +17,11 @@ from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_ve
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.messages.indexed_vectors import IndexedVectors
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.qdrant_index.client import Collection, drop_others, prepare
 from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.qdrant_index.index import QdrantVectors
-from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexer
 from mnemolog.projections.vectors.points import OWNER, TENANT, VERSION

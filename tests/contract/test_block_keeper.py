@@ -12,7 +12,7 @@ from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Drop, Put, Rank, Rescore
 from mnemolog.projections import block_keeper
 from mnemolog.projections.block_keeper import BlockKeeper
-from mnemolog.projections.recall import message_table
+from mnemolog.projections.messages import table as message_table
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.views import keys
 from mnemolog.projections.words import blocks, owners

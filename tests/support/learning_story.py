@@ -16,7 +16,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.folder.log_loop import LogLoop
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreRetentionIndex
-from mnemolog.projections.search import ScopedSearch
+from mnemolog.recall.search import ScopedSearch
 from mnemolog.server.bootstrap import NoIndex
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.learning_loop import build_learner

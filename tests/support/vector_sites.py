@@ -17,8 +17,8 @@ from mnemolog.process.clock import now
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import CollectionMissing, models_in
 from mnemolog.projections.qdrant_index.dump import QdrantDump
-from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors import message_feed
+from mnemolog.recall.search import ScopedSearch
 from mnemolog.server.operator import envelope_of
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop

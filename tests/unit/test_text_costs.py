@@ -35,7 +35,7 @@ ACCEPTED = {
     r"mnemolog\.(cli\.people:'\\\\d\+ agents|cli\.terminal\.parser:_CHOICE|cluster\.clients:)": "no user's text",
     r"mnemolog\.domain\.aggregates\.space:_URL": "a URL has at most 2,083 characters",
     r"mnemolog\.domain\.masking\.values(:_ITS_OWN_NAME|\.is_placeholder)": "200 characters are judged",
-    r"mnemolog\.projections\.recall\.handbook:_STEPS": "3,000 characters are searched",
+    r"mnemolog\.recall\.memories\.handbook:_STEPS": "3,000 characters are searched",
     r"language \d+:about_(person|talk|plans|answer)": "only short questions are matched",
 }
 """Patterns for the names of subjects that are slower than linear, each with the limit that makes this harmless."""
@@ -80,7 +80,7 @@ def test_subjects_are_found_without_being_listed():
         "mnemolog.projections.words.content_words:_FIGURE",
         "mnemolog.domain.speech.strip_machinery(by_assistant)",
         "mnemolog.domain.coding_agents.prepare_text()",
-        "mnemolog.projections.recall.passages.find_passage()",
+        "mnemolog.recall.language.passages.find_passage()",
     } <= names
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from mnemolog.projections.recall.token_count import estimate_tokens
+from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
 """`estimate_tokens` counts at least one token for so many characters."""

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import mnemolog
-from mnemolog.projections.recall import dates, wording
-from mnemolog.projections.recall.languages import LANGUAGES
+from mnemolog.recall.language import dates, wording
+from mnemolog.recall.language.lists import LANGUAGES
 from tests.support.text_costs.runs import Run, draw_runs
 from tests.support.text_costs.timing import Subject
 
 _PURE_MODULE = re.compile(
-    r"mnemolog\.(?:domain|projections\.(?:words|recall)|extraction|service\.turns\.(?:shortening|prompt)|hooks\.rules"
+    r"mnemolog\.(?:domain|recall|projections\.(?:words|messages)|extraction|service\.turns\.(?:shortening|prompt)|hooks\.rules"
     r"|client\.importer\.(?:fields|times|readers)|integrations\._(?:prompts|shared)|gateway\.(?:parsing|sap\.odata)"
     r"|cli\.terminal\.tables)\b"
 )

@@ -15,7 +15,7 @@ from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.topics import TOPICS
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.recall.message_vectors import cut_for_model
+from mnemolog.projections.messages.vectors import cut_for_model
 from mnemolog.server.operator import envelope_of
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from tests.support import sample_commands

@@ -9,8 +9,8 @@ import pytest
 from mnemolog.cluster.qdrant import open_remote_search, open_vectors
 from mnemolog.domain.ports.search import MessageQuestion, SearchQuestion
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.recall.search import ScopedSearch
 from mnemolog.settings.settings import Settings
 from tests.support import qdrants
 from tests.support.pipeline import Pipeline

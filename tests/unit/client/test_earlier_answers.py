@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mnemolog import Memory
-from mnemolog.projections.recall.context import Candidates, ContextLine, pack_context
-from mnemolog.projections.recall.earlier_answers import find_answer_subject
-from mnemolog.projections.recall.outlines import make_outline
-from mnemolog.projections.recall.token_count import estimate_tokens
+from mnemolog.recall.packing.context import Candidates, ContextLine, pack_context
+from mnemolog.recall.packing.outlines import make_outline
+from mnemolog.recall.packing.token_count import estimate_tokens
+from mnemolog.recall.planning.asks_answer import find_answer_subject
 
 pytestmark = pytest.mark.unit
 NOW = datetime(2026, 3, 31, 12, tzinfo=UTC)

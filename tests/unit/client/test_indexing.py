@@ -11,7 +11,7 @@ from mnemolog import AsyncMemory, Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.search import ScopedSearch
+from mnemolog.recall.search import ScopedSearch
 from tests.support.erasure.judge import encode_term
 from tests.support.files import find_files
 from tests.support.web import served

@@ -16,9 +16,9 @@ from mnemolog.domain.values.conditions import parse
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
-from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
+from mnemolog.recall.search import ScopedSearch
 from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit

@@ -20,12 +20,12 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, FactRecord, Transaction
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors import indexer
 from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.views import keys as names
+from mnemolog.recall.search import ScopedSearch
 from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.store import MemoryStore

@@ -11,10 +11,10 @@ from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.values.errors import Unready
 from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.projections.recall.calibration import calibrator
-from mnemolog.projections.recall.calibration.calibrator import Calibrator, locate_shipped, read_calibration
-from mnemolog.projections.recall.calibration.secret_wording import fit_wording, load_wording, score_wording
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.calibration import calibrator
+from mnemolog.recall.calibration.calibrator import Calibrator, locate_shipped, read_calibration
+from mnemolog.recall.calibration.secret_wording import fit_wording, load_wording, score_wording
 from mnemolog.settings.settings import Settings
 from tests.support import message_histories, qdrants
 from tests.support.message_histories import ANN, History

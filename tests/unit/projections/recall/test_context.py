@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.projections.recall.context import Candidates, ContextLine, pack_context
+from mnemolog.recall.packing.context import Candidates, ContextLine, pack_context
 
 pytestmark = pytest.mark.unit
 PIECES = [

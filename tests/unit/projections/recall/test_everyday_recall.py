@@ -7,7 +7,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client.recall import get_context
-from mnemolog.projections.recall import snapshot
+from mnemolog.recall.history import snapshot
 from tests.support import models
 from tests.support.careful_model import CarefulModel, say
 

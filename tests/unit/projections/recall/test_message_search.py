@@ -13,8 +13,8 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop
 from mnemolog.projections.embedding.batching import pack_batches
 from mnemolog.projections.embedding.encoding import Encoding, Tokens
-from mnemolog.projections.recall import message_table
-from mnemolog.projections.recall.token_vectors import match_tokens, pack_tokens
+from mnemolog.projections.messages import table as message_table
+from mnemolog.projections.messages.token_vectors import match_tokens, pack_tokens
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest
 from mnemolog.projections.views import keys
 from tests.support.message_histories import ANN, History

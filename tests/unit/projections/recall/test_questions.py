@@ -5,11 +5,12 @@ from datetime import date, timedelta
 import pytest
 
 from mnemolog.domain.ports.search import MessageQuestion
-from mnemolog.projections.recall.days import find_days
-from mnemolog.projections.recall.message_table import MessageTable
-from mnemolog.projections.recall.overview import asks_for_overview
-from mnemolog.projections.recall.plans import find_asked_days, find_plan, list_plan_candidates
-from mnemolog.projections.recall.wording import detect_languages, split_words
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.recall.language.days import find_days
+from mnemolog.recall.language.wording import detect_languages, split_words
+from mnemolog.recall.planning.asks_overview import asks_for_overview
+from mnemolog.recall.planning.asks_plans import find_asked_days
+from mnemolog.recall.sources.plans import find_plan, list_plan_candidates
 
 pytestmark = pytest.mark.unit
 WEDNESDAY = date(2026, 3, 11)

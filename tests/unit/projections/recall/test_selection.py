@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from mnemolog.projections.embedding.model_traits import find_traits
-from mnemolog.projections.recall.message_vectors import NOT_COMPARED, Cosines
-from mnemolog.projections.recall.selection import count_places, weigh_reasons
+from mnemolog.projections.messages.vectors import NOT_COMPARED, Cosines
+from mnemolog.recall.ranking.selection import count_places, weigh_reasons
 
 pytestmark = pytest.mark.unit
 

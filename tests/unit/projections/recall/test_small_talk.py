@@ -7,9 +7,9 @@ import pytest
 
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.model_traits import shorten_model_name
-from mnemolog.projections.recall.small_talk import CENTRES_FILE, add_small_talk_level, load_centres
-from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.recall.planning.small_talk import CENTRES_FILE, add_small_talk_level, load_centres
+from mnemolog.recall.weights import WEIGHTS
 from mnemolog.settings.settings import Settings
 from tools.small_talk_centres import MODELS, compute_centres, hash_inputs
 

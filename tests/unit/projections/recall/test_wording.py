@@ -7,10 +7,10 @@ import pytest
 
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.values.times import from_datetime
-from mnemolog.projections.recall.message_table import MessageTable
-from mnemolog.projections.recall.thread import Turn, find_thread
-from mnemolog.projections.recall.topic import read_topic
-from mnemolog.projections.recall.wording import is_small_talk
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.recall.language.wording import is_small_talk
+from mnemolog.recall.planning.thread import Turn, find_thread
+from mnemolog.recall.planning.topic import read_topic
 
 pytestmark = pytest.mark.unit
 ZONE = ZoneInfo("America/Los_Angeles")

@@ -4,11 +4,11 @@ import unicodedata
 
 import pytest
 
-from mnemolog.projections.recall.wording import split_words
 from mnemolog.projections.words.content_words import cut_text, find_content_words, split_sentences
 from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.splitting import find_words, is_word_character
 from mnemolog.projections.words.terms import terms
+from mnemolog.recall.language.wording import split_words
 
 pytestmark = pytest.mark.unit
 

@@ -12,10 +12,10 @@ from mnemolog.client import Invalid, NotAllowed, NotFound
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.projections.provenance import Provenance
-from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.recall.weights import WEIGHTS
 from tests.support.sharing import memory, shared_folder  # noqa: F401 -- fixtures
 
 # ruff: noqa: F811 -- arguments name the imported fixtures

@@ -1,0 +1,64 @@
+"""Score how much a sentence is worded like one that gives a secret, by naive Bayes over words and pairs of words.
+
+A model's vectors blur one sentence among several, and hardly tell "I got into jazz" from "I get in with jazz".
+The weights depend on no model. `tools.calibrations` stores them, so that no process has to fit them.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import Counter
+from functools import cache
+from itertools import chain, compress, pairwise
+from pathlib import Path
+
+from mnemolog.recall.calibration.examples import read_examples, read_frames
+
+WORDING_FILE = Path(__file__).with_name("secret_wording.json")
+_STEM = re.compile(r"([^\W\d_]{1,5})[^\W\d_]*")
+_SENTENCE_END = re.compile(r"[.!?]\s|\n")
+_LEAST_FEATURES = 4
+_SMOOTHING = 2
+
+
+def score_wording(text: str) -> float:
+    """Return the score of a text's most suspect sentence: above 0 for a secret, and about 0 in an unknown language."""
+    weights = load_wording()
+    scores = [
+        math.fsum(weights.get(feature, 0.0) for feature in features) / math.sqrt(max(len(features), _LEAST_FEATURES))
+        for features in map(_collect_features, _SENTENCE_END.split(text))
+        if features
+    ]
+    return max(scores, default=0.0)
+
+
+def fit_wording() -> dict[str, float]:
+    """Return the logarithm of how much likelier each feature is in a secret than in another sentence."""
+    examples = read_examples()
+    secrets = list(compress(examples.texts, examples.mark("secrets")))
+    others = list(compress(examples.texts, ~examples.mark("secrets")))
+    for language in read_frames():
+        secrets += language.secret
+        others += [*language.harmless, *language.typed, *language.asides, *language.words]
+
+    in_secrets, in_others = (Counter(chain(*map(_collect_features, texts))) for texts in (secrets, others))
+    share = in_secrets.total() / (in_secrets.total() + in_others.total())
+    weights = {}
+    for feature in sorted(in_secrets | in_others):
+        ratio = (in_secrets[feature] / share + _SMOOTHING) / (in_others[feature] / (1 - share) + _SMOOTHING)
+        weights[feature] = round(math.log(ratio), 2)
+    return weights
+
+
+@cache
+def load_wording() -> dict[str, float]:
+    """Return the stored result of `fit_wording`."""
+    weights: dict[str, float] = json.loads(WORDING_FILE.read_bytes())
+    return weights
+
+
+def _collect_features(sentence: str) -> set[str]:
+    stems = _STEM.findall(sentence.lower())
+    return {*stems, *map(" ".join, pairwise(stems))}

@@ -1,0 +1,93 @@
+"""Apply a calibration's probes to the stored vectors of messages, to find facts, changes and secrets.
+
+The values are a cache. Each depends only on its message and the one before it, so a cold turn gets what a warm one
+does. Nothing is embedded again or stored, and the cache is thrown away with its table after an erasure.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from mnemolog.projections.messages.table import NONE, PREVIOUS, MessageTable, Places
+from mnemolog.projections.messages.token_vectors import match_tokens
+from mnemolog.projections.messages.vectors import TableVectors
+from mnemolog.recall.calibration.fitting import CHANGE, LASTING, SECRET, TOLD_KINDS, Calibration, Matrix
+from mnemolog.recall.history.statement_texts import mark_first_person
+from mnemolog.recall.weights import WEIGHTS
+
+_PLAIN_BYTES = 100
+_ENTRY_BYTES = 300
+
+
+class Probes:
+    """The probed messages of one table, which may grow."""
+
+    def __init__(self, table: MessageTable, vectors: TableVectors) -> None:
+        self._table = table
+        self._vectors = vectors
+        self.values: dict[int, Matrix] = {}
+        """The value of each probe, by a message's position."""
+        self.in_first_person: set[int] = set()
+        """The probed messages that have a word such as "I"."""
+
+    @property
+    def size(self) -> int:
+        """The approximate size in memory, in bytes."""
+        return _ENTRY_BYTES * len(self.values)
+
+    async def add(self, wanted: list[int], calibration: Calibration) -> None:
+        """Probe those of some messages of the open table that have vectors and no values yet. Raises Unavailable."""
+        table = self._table
+        places = np.array([place for place in wanted if place not in self.values and table.embedded[place]], np.intp)
+        if not len(places):
+            return
+
+        # A bare name is a secret only by the question that it answers, so that question is probed too.
+        in_first_person = mark_first_person(table, places)
+        previous = table.neighbours[PREVIOUS, places]
+        is_reply = (previous != NONE) & (table.by_assistant & table.asks & table.embedded)[previous]
+        is_reply &= ~in_first_person & (table.length[places] <= WEIGHTS.short_reply_bytes)
+        probed = await self._probe(np.append(places, previous[is_reply]), calibration)
+        values, questions = np.split(probed, [len(places)])
+        values[is_reply, SECRET] = np.fmax(values[is_reply, SECRET], questions[:, SECRET])
+
+        # A long text is more often pasted or made up, and one of its many tokens passes by chance.
+        excess = np.maximum(table.length[places] / _PLAIN_BYTES, 1)
+        values[:, LASTING] += WEIGHTS.first_person * in_first_person - WEIGHTS.statement_length * np.log(excess)
+        values[:, TOLD_KINDS] /= np.sqrt(excess)[:, None]
+        values[:, CHANGE] /= np.sqrt(excess)
+
+        has_vectors = ~np.isnan(values).any(axis=1)
+        self.values.update(zip(places[has_vectors].tolist(), values[has_vectors], strict=True))
+        self.in_first_person.update(places[in_first_person].tolist())
+
+    async def _probe(self, places: Places, calibration: Calibration) -> Matrix:
+        """Return each probe's value for each message; NaN if its vectors are gone."""
+        if len(calibration.token_probes):
+            return _discount_secrecy(await self._probe_tokens(places, calibration))
+
+        values = _discount_secrecy(await self._probe_whole(places, calibration.message_probes))
+        values[:, SECRET] *= WEIGHTS.secret_without_tokens
+        # In the vector of a whole request, an aside hardly shows as a fact, but its kind does.
+        values[:, LASTING] += WEIGHTS.aside * values[:, TOLD_KINDS].max(axis=1)
+        return values
+
+    async def _probe_whole(self, places: Places, probes: Matrix) -> Matrix:
+        return await self._vectors.project(places, probes[:, :-1]) + probes[:, -1]
+
+    async def _probe_tokens(self, places: Places, calibration: Calibration) -> Matrix:
+        probes = calibration.token_probes
+        tokens = await self._vectors.read_tokens(places.tolist())
+        values = match_tokens(probes[:, :-1], [tokens.get(place, b"") for place in places.tolist()]) + probes[:, -1]
+        values[~self._table.embedded[places]] = np.nan
+
+        # Any rare name looks like a password, and an ordinary word becomes one only by its sentence.
+        whole = await self._probe_whole(places, calibration.message_probes[[SECRET]])
+        values[:, SECRET] += WEIGHTS.whole_secret * (whole[:, 0] - values[:, SECRET])
+        return values
+
+
+def _discount_secrecy(values: Matrix) -> Matrix:
+    """Lower the secrecy of messages that tell a fact or a change, such as having the keys to a new home. In place."""
+    values[:, SECRET] -= np.maximum(values[:, [LASTING, CHANGE]], 0) @ WEIGHTS.secret_discounts
+    return values

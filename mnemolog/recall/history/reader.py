@@ -1,0 +1,96 @@
+"""Read the rows of a search's hits from the view, so that nothing is shown that was erased or withdrawn meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import cast
+
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.speech import extract_speech, needs_reply
+from mnemolog.domain.transcript import get_pending_mark
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.projections.left_steps import find_left_steps
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.projections.owner_paging import gather
+from mnemolog.projections.pending import read_pending
+from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.views import keys
+from mnemolog.projections.views.erasures import read_visible
+from mnemolog.projections.words.long_texts import process_rows
+from mnemolog.recall.history.exchanges import is_continued
+from mnemolog.recall.history.index import MessageIndex
+
+Rows = dict[int, MessageRow | None]
+"""Messages by their position; None for those that may not be shown."""
+
+
+class HitReader:
+    """Reads each row of one search once. Make it while the table is open."""
+
+    def __init__(
+        self, store: Store, partition: int, index: MessageIndex, table: MessageTable, where: Condition | None
+    ) -> None:
+        self._store = store
+        self._partition = partition
+        self._index = index
+        self._withdrawals = index.withdrawals
+        self._table = table
+        self._ranked_count = len(table)
+        self._where = where
+        self._rows: Rows = {}
+        self._expected: Sequence[int] = ()
+        self.places: dict[str, int] = {}
+        """The position of each message that was read, by its id."""
+
+    def expect(self, places: Sequence[int]) -> None:
+        """Read these messages along with the next ones that are needed, which saves a round trip."""
+        self._expected = places
+
+    async def adopt(self, rows: Mapping[int, MessageRow]) -> None:
+        """Take the rows that a caller has just read, by position, instead of reading them again."""
+        self._rows |= await process_rows(
+            rows.values(), lambda: {place: _prepare_hit(cast("Row", row), self._where) for place, row in rows.items()}
+        )
+
+    async def read(self, places: Sequence[int]) -> Rows:
+        """Return the rows of these messages, and None for any others that have turned out to be withdrawn."""
+        unread = [place for place in dict.fromkeys([*places, *self._expected]) if place not in self._rows]
+        new_rows = await self._read_new(unread) if unread else {}
+        self._rows |= new_rows
+
+        unasked = set(unread).difference(places)
+        return {place: self._rows[place] for place in (*new_rows, *places) if place not in unasked}
+
+    async def _read_new(self, places: Sequence[int]) -> Rows:
+        table = self._table
+        self.places.update((table.ids[place], place) for place in places)
+        tenant = self._index.scope.tenant
+        row_keys = [keys.message(tenant, table.ids[place]) for place in places]
+        rows = await read_visible(self._store, self._partition, tenant, row_keys)
+        withdrawn = await self._withdrawals.note_rows(filter(None, rows))
+        rows = await self._hide_unspoken(rows)
+
+        shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)
+        prepared = await process_rows(filter(None, rows), lambda: [_prepare_hit(row, self._where) for row in rows])
+        for place, row, hit in zip(places, rows, prepared, strict=True):
+            is_hidden = row and needs_reply(row) and not is_continued(table, place)
+            shown[place] = None if is_hidden else hit
+        return shown
+
+    async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
+        """Return the rows, with None for each message that is still pending, and each step that an edit has left."""
+        index = self._index
+        doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_mark(row)]
+        pending_ids = set[str]().union(*await gather(read_pending([row], index.read_after) for row in doubtful))
+        index.accepted_ids.update({row["id"] for row in doubtful} - pending_ids)
+
+        hidden_ids = pending_ids | await find_left_steps(filter(None, rows), index.read_question)
+        return [None if row and row["id"] in hidden_ids else row for row in rows]
+
+
+def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
+    """Return a message with its speech as content; None if it may not be shown."""
+    if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
+        return None
+    return cast("MessageRow", {**row, "content": extract_speech(row)})

@@ -1,0 +1,60 @@
+from __future__ import annotations
+
+import math
+import re
+
+from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.masking.password_names import IS_WORDS, NAMES
+from mnemolog.recall.calibration.secret_wording import score_wording
+from mnemolog.recall.language.lists import LANGUAGES
+from mnemolog.recall.language.passages import keep_ends
+from mnemolog.recall.weights import WEIGHTS
+
+SHORT_CHARACTERS = 100
+"""A longer text has more to say than its secret."""
+_QUESTION_CHARACTERS = 100
+_JUDGED_CHARACTERS = 20_000
+_SCORED_CHARACTERS = 2_000
+_PASSWORD = rf"pass(?:word|code|phrase|wd)|geheim(?:zahl|nummer|wort)|{NAMES}"
+_VAGUE_NAME = r"\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|code|código|schlüssel"
+_ASKED_SECRET = re.compile(rf"{_PASSWORD}|(?:{_VAGUE_NAME}|secret|security|\bid|number|nummer|digits)\b", re.IGNORECASE)
+_NAMED_SECRET = re.compile(
+    rf"{_PASSWORD}|(?:{_VAGUE_NAME})"
+    rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])",
+    re.IGNORECASE,
+)
+"""Any word for a password, or a vaguer word that is given a value."""
+_DATE_OR_AMOUNT = re.compile(
+    r"\b(?:(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d|\d{1,3}[ .]?000)\b(?![ .-]?\d)"
+)
+_LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
+_NUMBER_WORD = "|".join(
+    word for language in LANGUAGES if language.spaced for word in re.findall(r"\w{3,}", language.counts)
+)
+_SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b", re.IGNORECASE)
+_CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
+"""What may be a short code, but may as well be a price or the name of a product."""
+
+
+def rate_secrecy(text: str, secrecy: float) -> float:
+    """Add a text's wording to the value of the model's probe. Return infinity if a name or a form gives it away."""
+    text = keep_ends(text, _JUDGED_CHARACTERS)
+    has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
+    if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
+        return math.inf
+
+    wording = score_wording(keep_ends(text, _SCORED_CHARACTERS))
+    if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:
+        secrecy += WEIGHTS.buried_secret
+    return secrecy + WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
+
+
+def asks_for_secret(message: str, *, gets_fact: bool) -> bool:
+    """Tell whether a reply to an assistant's message may be a secret, whatever it looks like.
+
+    A word such as "number" is not enough if the message `gets_fact`: a reply that clearly tells a kind of fact.
+    """
+    question = message[-_QUESTION_CHARACTERS:]
+    if not gets_fact and _ASKED_SECRET.search(question):
+        return True
+    return score_wording(question) >= WEIGHTS.suspect_wording

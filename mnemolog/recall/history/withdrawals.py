@@ -1,0 +1,109 @@
+"""Cache which of an owner's messages a large undo has withdrawn, so that searches can skip them unread.
+
+1. Blocks do not show withdrawals, because a withdrawn message keeps its position. Only rows do: once searches have read
+   enough messages of one undo, all of the owner's messages in that undo are looked up, once.
+2. The reversal of that undo reinstates the messages. Each search checks whether the reversal has changed anything since
+   the lookup.
+3. An abandonment's messages also return when its edit is undone, under an id that cannot be derived. So each search
+   reads a few of them: the oldest and the newest, and others in turn, since the undo of one writer may spare both.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from mnemolog.domain.aggregates.undo import is_abandonment, name_reversal
+from mnemolog.domain.ports.storage import Row, Scope, Store
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.projections.owner_paging import Place, match_fields
+from mnemolog.projections.views import keys
+
+_LARGE_UNDO_MESSAGES = 16
+"""For fewer messages, reading those that a search meets costs no more than the check of the reversal."""
+_PAGE_ROWS, _ROTATING_PROBES = 500, 6
+
+
+class _LargeUndo(NamedTuple):
+    """The positions of an undo's messages, and the last change of its reversal before they were read."""
+
+    places: list[int]
+    reversed_until: Place | None
+    unprobed: deque[int]
+    """The same positions, beginning with those whose rows were read longest ago."""
+
+
+class Withdrawals:
+    """The withdrawn messages of one table, as far as they are known. All coroutines raise Unavailable."""
+
+    def __init__(self, store: Store, partition: int, scope: Scope, table: MessageTable) -> None:
+        self._store = store
+        self._partition = partition
+        self._scope = scope
+        self._table = table
+        self._met_ids: dict[str, set[str]] = defaultdict(set)
+        self._large_undos: dict[str, _LargeUndo] = {}
+
+    async def list_places(self) -> list[int]:
+        """Return the positions of messages that are surely withdrawn."""
+        places: list[int] = []
+        for undo_id, undo in list(self._large_undos.items()):
+            if await self._is_unchanged(undo_id, undo):
+                places += undo.places
+            else:
+                self._large_undos.pop(undo_id, None)
+        return places
+
+    async def note_rows(self, rows: Iterable[Row]) -> list[int]:
+        """Record the rows that a search has read. Return the positions of the messages of newly found large undos."""
+        undo_ids = set()
+        for row in rows:
+            if row.get("withdrawn") and (undo_id := row.get("undo")):
+                self._met_ids[undo_id].add(row["id"])
+                undo_ids.add(undo_id)
+        places: list[int] = []
+        for undo_id in undo_ids:
+            if len(self._met_ids.get(undo_id, ())) >= _LARGE_UNDO_MESSAGES:
+                del self._met_ids[undo_id]
+                undo = self._large_undos[undo_id] = await self._read_undo(undo_id)
+                places += undo.places
+        return places
+
+    async def _is_unchanged(self, undo_id: str, undo: _LargeUndo) -> bool:
+        """Tell whether an undo's messages are still withdrawn."""
+        if await self._read_reversal(undo_id) != undo.reversed_until:
+            return False
+        if not is_abandonment(undo_id) or not undo.places:
+            return True
+
+        probes = {undo.places[0], undo.places[-1], *islice(undo.unprobed, _ROTATING_PROBES)}
+        undo.unprobed.rotate(-_ROTATING_PROBES)
+        row_keys = [keys.message(self._scope.tenant, self._table.ids[place]) for place in probes]
+        return all(row and row.get("withdrawn") for row in await self._store.rows(self._partition, row_keys))
+
+    async def _read_undo(self, undo_id: str) -> _LargeUndo:
+        """Find an undo's messages through the owner's index, since the undo's index may have many other people's."""
+        reversed_until = await self._read_reversal(undo_id)
+        index = keys.by_owner("messages", *self._scope)
+
+        ids: set[str] = set()
+        after: Place | None = None
+        while True:
+            page = await self._store.page(
+                self._partition, index, limit=_PAGE_ROWS, matches=match_fields(undo=undo_id), after=after
+            )
+            ids.update(row["id"] for _, _, row in page if row.get("withdrawn"))
+            if len(page) < _PAGE_ROWS:
+                break
+            after = page[-1][:2]
+
+        places = [place for place, identifier in enumerate(self._table.ids) if identifier in ids]
+        return _LargeUndo(places, reversed_until, deque(places))
+
+    async def _read_reversal(self, undo_id: str) -> Place | None:
+        tenant = self._scope.tenant
+        index = keys.undone(tenant, name_reversal(tenant, undo_id))
+        page = await self._store.page(self._partition, index, limit=1, newest_first=True)
+        return page[0][:2] if page else None

@@ -1,0 +1,114 @@
+"""Find the single days that a text names, past or coming, counted from the day on which it was said.
+
+`dates` reads the period that a query looks back on. Here, "on Friday" means the coming Friday, as it does in a plan.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import date, timedelta
+from functools import partial
+from typing import NamedTuple
+
+from mnemolog.recall.language.dates import Grammar, count_back, load_grammars, normalize_phrase, read_date
+from mnemolog.recall.language.lists import Language
+
+_PAST_KINDS = frozenset(
+    {"today", "yesterday", "two_days_ago", "three_days_ago", "ago"}
+    | {"last_weekday", "weekday_of_last_week", "weekday_of_week_before_last"}
+)
+"""The kinds of `Language.times` that can name a single day and do not depend on the tense."""
+_DAYS_AHEAD = {"tomorrow": 1, "in_two_days": 2, "in_three_days": 3}
+_UNIT_DAYS = (1, 7)
+"""A day and a week. "In a month" names no day."""
+_SATURDAY = 5
+
+_Reader = Callable[[re.Match[str]], list[date]]
+
+
+class DayMentions(NamedTuple):
+    """The days that a text may mean, and the `rest` of the text."""
+
+    days: set[date]
+    rest: str
+    weekdays: set[date]
+    """The days that are named only by their weekday. In the past tense, they are a week earlier."""
+    dates: set[date]
+    """The days that are named by their date."""
+
+
+def find_days(text: str, languages: Iterable[Language], today: date) -> DayMentions:
+    """Return the days that a text names. An ambiguous mention, such as "next Friday", gives each of its readings."""
+    rest = normalize_phrase(text)
+    by_kind: dict[str, set[date]] = {"date": set(), "weekday": set()}
+    for kind, pattern, read in _list_readers(load_grammars(languages), today):
+        matches = list(pattern.finditer(rest))
+        for match in matches:
+            with suppress(ValueError, OverflowError):  # such as 31 April, or a day beyond the calendar
+                by_kind.setdefault(kind, set()).update(read(match))
+        if matches:
+            rest = pattern.sub(" ", rest)
+    if by_kind["date"] or "day_of_month" in by_kind:  # The weekday of "Friday, 20 March" names no second day.
+        by_kind["weekday"].clear()
+    return DayMentions(set[date]().union(*by_kind.values()), rest, by_kind["weekday"], by_kind["date"])
+
+
+def _list_readers(grammars: Sequence[Grammar], today: date) -> Iterator[tuple[str, re.Pattern[str], _Reader]]:
+    """Yield each kind of mention with its pattern and its reader, in the order in which they are tried."""
+    for grammar in grammars:
+        for pattern in grammar.dates:
+            if "day" in pattern.groupindex:
+                yield "date", pattern, partial(_read_nearest_date, grammar, today)
+    for grammar in grammars:
+        for kind, pattern in grammar.times.items():
+            if kind in _PAST_KINDS:
+                yield kind, pattern, partial(_read_past_day, kind, grammar, today)
+        for kind, pattern in grammar.coming.items():
+            yield kind, pattern, partial(_read_coming_days, kind, grammar, today)
+
+
+def _read_nearest_date(grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
+    spans = read_date(match, grammar, range(today.year - 1, today.year + 2))
+    days = [first for first, end in spans if (end - first).days == 1]
+    return sorted(days, key=lambda day: abs(day - today))[:1]
+
+
+def _read_past_day(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
+    first, end = count_back(kind, match, grammar, today)
+    return [first] if (end - first).days == 1 else []
+
+
+def _read_coming_days(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
+    if kind == "day_of_month":
+        number = grammar.read_day(match["day"])
+        month = today if number >= today.day else today.replace(day=1) + timedelta(31)
+        return [month.replace(day=number)]
+    return [today + timedelta(ahead) for ahead in _count_ahead(kind, match, grammar, today.weekday())]
+
+
+def _count_ahead(kind: str, match: re.Match[str], grammar: Grammar, weekday: int) -> list[int]:
+    """Return the days that a mention may mean, as distances from a day with this weekday."""
+    if kind in _DAYS_AHEAD:
+        return [_DAYS_AHEAD[kind]]
+
+    if kind in {"in", "from_now"}:
+        unit = grammar.numbers["unit"][match["unit"]]
+        return [grammar.read_count(match["count"]) * _UNIT_DAYS[unit]] if unit < len(_UNIT_DAYS) else []
+
+    if kind in {"weekend", "next_weekend"}:
+        this_weekend = [_SATURDAY - weekday, _SATURDAY + 1 - weekday]
+        if kind == "weekend":
+            return [ahead for ahead in this_weekend if ahead >= 0]
+        next_weekend = [ahead + 7 for ahead in this_weekend]
+        return next_weekend + this_weekend if weekday < _SATURDAY else next_weekend
+
+    this_week = grammar.numbers["weekday"][match["weekday"]] - weekday
+    if kind == "weekday_of_this_week":
+        return [this_week]
+    if kind == "weekday":
+        return [this_week % 7] if this_week else [0, 7]
+    if kind == "weekday_of_next_week" or this_week <= 0:
+        return [this_week + 7]
+    return [this_week, this_week + 7]

@@ -1,0 +1,81 @@
+"""Find the passage of a long text that fits a query, by its words."""
+
+from __future__ import annotations
+
+import re
+
+from mnemolog.projections.words.scoring import TermIndex
+from mnemolog.projections.words.splitting import QUESTION_MARK
+from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
+
+_SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
+_SENTENCE_END_AFTER_WORD = re.compile(rf"(?<!\d\. )(?:{_SENTENCE_END.pattern})")
+_CUT = "…"
+_MAX_QUERY_CHARACTERS = 2_000
+_QUESTION_BYTES = 150
+
+
+def split_sentences_keeping_dates(text: str) -> list[str]:
+    """Return the sentences and lines of a text. The dot of "12. März" or "2026. 5. 4." ends no sentence."""
+    return [sentence for sentence in _SENTENCE_END_AFTER_WORD.split(text) if sentence.strip()]
+
+
+def find_passage(text: str, query: str, most_bytes: int) -> str:
+    """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
+    room = most_bytes - 2 * len(_CUT.encode())
+    pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
+
+    index = TermIndex()
+    index.add(pieces)
+    start = int(index.scores(keep_ends(query, _MAX_QUERY_CHARACTERS)).argmax())
+    end = start + 1
+
+    sizes = [len(piece.encode()) for piece in pieces]
+    room -= sizes[start]
+    while True:
+        previous_room = room
+        if end < len(pieces) and sizes[end] <= room:
+            room -= sizes[end]
+            end += 1
+        if start and sizes[start - 1] <= room:
+            room -= sizes[start - 1]
+            start -= 1
+        if room == previous_room:
+            break
+
+    goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
+    opening = _CUT if start > 0 else ""
+    closing = _CUT if goes_on else ""
+    return opening + "".join(pieces[start:end]).strip() + closing
+
+
+def add_last_question(passage: str, text: str) -> str:
+    """Return a passage together with the last question of its text, which is the one that a reply answers."""
+    question_end = max((mark.end() for mark in QUESTION_MARK.finditer(text)), default=0)
+    ending = text[:question_end].encode()[-_QUESTION_BYTES:].decode(errors="ignore")
+    sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip("?\uff1f! \n"))]
+    question_start = question_end - len(ending) + max(sentence_starts, default=0)
+    words = passage.strip(_CUT)
+    start = text.find(words)
+    first, second = sorted([(start, start + len(words)), (question_start, question_end)])
+    end = max(first[1], second[1])
+    if text[first[1] : second[0]].strip():
+        kept = f"{text[first[0] : first[1]]}{_CUT} {text[second[0] : end]}"
+    else:
+        kept = text[first[0] : end]
+    return _CUT * (first[0] > 0) + kept + _CUT * bool(text[end:].strip())
+
+
+def _split(sentence: str, most_bytes: int) -> list[str]:
+    """Return a sentence whole, or in pieces that fit, cut between words if it has any."""
+    if len(sentence.encode()) <= most_bytes:
+        return [sentence] if sentence else []
+    characters = most_bytes // 4 - 1
+    return re.findall(rf"(?s).{{1,{characters}}}(?:\s|$)|.{{1,{characters}}}", sentence)
+
+
+def keep_ends(text: str, max_characters: int) -> str:
+    """Shorten a text to its beginning and its end: people ask before or after what they paste."""
+    return (
+        text if len(text) <= max_characters else f"{text[: max_characters // 2 - 1]} {text[-(max_characters // 2) :]}"
+    )

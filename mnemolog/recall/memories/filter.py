@@ -1,0 +1,76 @@
+"""Decide which of an owner's memories a question is about, before any is ranked or read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.search import SearchQuestion
+from mnemolog.projections.words.metadata import Mask
+from mnemolog.projections.words.owners import REPLACED, WordMatches
+from mnemolog.recall.language.day_names import find_day_words
+from mnemolog.recall.planning.topic import mark_periods
+from mnemolog.recall.ranking.selection import choose_among_copies
+
+
+class MemoryFilter(NamedTuple):
+    """Masks over the positions of `WordMatches`. A mask is None if it does not apply."""
+
+    eligible: Mask | None = None
+    """The memories that may be hits."""
+    identical: Sequence[int] = ()
+    """The positions of the eligible memories that equal the query."""
+    on_topic: Mask | None = None
+    """The eligible memories that lie in a named period or name its day. Any other needs a high score."""
+    has_copies: Mask | None = None
+    """The memories that represent older copies of their text. Those copies are not eligible."""
+
+    def stands_for_copies(self, places: Iterable[int | None]) -> bool:
+        """Return whether any of these memories represents older copies."""
+        return self.has_copies is not None and any(place is not None and self.has_copies[place] for place in places)
+
+
+def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies: bool = False) -> MemoryFilter:
+    """Return the filter of a question. Unless `with_copies`, a prompt gets only the newest of equal texts."""
+    if not len(words.dates):
+        return MemoryFilter(words.eligible, words.identical)
+
+    eligible = np.ones(len(words.dates), bool) if words.eligible is None else words.eligible.copy()
+    if question.periods is not None:
+        eligible &= mark_periods(words.dates, question.periods)
+
+    on_topic = None
+    if question.named_periods is not None:
+        # The index of terms may have grown since the match.
+        naming = find_day_words(words.texts, question.named_days)
+        on_topic = mark_periods(words.dates, question.named_periods)
+        on_topic[naming[naming < len(on_topic)]] = True
+
+    has_copies = None
+    if question.for_prompt and not with_copies:
+        is_older, has_copies = _mark_copies(words, eligible, on_topic)
+        eligible &= ~is_older
+
+    return MemoryFilter(
+        None if words.eligible is None and eligible.all() else eligible,
+        [place for place in words.identical if eligible[place]],
+        None if on_topic is None else on_topic & eligible,
+        has_copies,
+    )
+
+
+def _mark_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
+    """Return two masks: the older copies of equal texts, and the newest copies, which represent them.
+
+    A copy outside a named period may score too low to pass, so it does not represent a copy inside.
+    """
+    is_older, has_copies = np.zeros((2, len(eligible)), bool)
+    places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # Of equally new ones, the first stays.
+    texts = words.text_numbers[places] if on_topic is None else 2 * words.text_numbers[places] + on_topic[places]
+    is_repeated = np.bincount(texts)[texts] > 1
+    places = places[is_repeated]
+    has_copies[places[choose_among_copies(texts[is_repeated], words.dates[places])]] = True
+    is_older[places] = ~has_copies[places]
+    return is_older, has_copies

@@ -1,0 +1,79 @@
+"""What recall knows of a memory that was imported from a page of a handbook, or from a file of notes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from mnemolog.domain.notes import LABEL_COLUMNS, SUBJECT, name_subject
+from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.search import RankedMemory
+from mnemolog.recall.weights import WEIGHTS
+
+_MOST_HEADING_CHARACTERS = 300
+_MOST_NAME_CHARACTERS = 80
+_NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
+"""A word of a file's name, without the signs by which it could pass for another part of a context."""
+_STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
+"""Two numbered items, of which the first may follow the headings."""
+_LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
+_SHORT_CHARACTERS = 500
+_SEARCHED_CHARACTERS = 3_000
+_LEAST_STEPS_SHARE = 0.8
+"""Steps need this share of the score of the paragraph whose place they take."""
+
+
+def find_headings(row: MemoryRow) -> str:
+    """Return the headings with which a memory's text begins, such as "Travel / Hotels: ", or ""."""
+    metadata = _read_metadata(row)
+    section = next(filter(None, map(metadata.get, (SUBJECT, *reversed(LABEL_COLUMNS), "section"))), None)
+    if not isinstance(section, str):
+        return ""
+    before, heading, _ = row["content"][:_MOST_HEADING_CHARACTERS].partition(f"{section}: ")
+    return before + heading if heading else ""
+
+
+def name_note(row: MemoryRow) -> str:
+    """Return the label of a person's imported note, such as `in note "Mia"`, or "" if its file's name adds nothing."""
+    metadata = _read_metadata(row) if (row.get("key") or "").startswith("notes/") else {}
+    source = metadata.get("source")
+    if "origin" not in metadata or not isinstance(source, str):
+        return ""
+
+    name = " ".join(_NAME_WORD.findall(name_subject(source)[:_MOST_NAME_CHARACTERS]))
+    is_repeated = row["content"].casefold().startswith((f"{name.casefold()}: ", f"{name.casefold()} / "))
+    return f'in note "{name}"' if name and not is_repeated else ""
+
+
+def prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
+    """Return shared hits in the order in which they get a context's places, with scores to match. Pins need no place.
+
+    All units of a page have its title's words, and the short ones score highest. So a page's steps take the place of
+    the last of its short paragraphs, if they score nearly as well. The best hit always keeps its place.
+    """
+    ranked = [hit for hit in hits if not hit.memory.get("pinned")]
+    places = WEIGHTS.shared_places
+    for index, steps in enumerate(ranked[places:], places):
+        if not _STEPS.search(steps.memory["content"], endpos=_SEARCHED_CHARACTERS):
+            continue
+        for place in range(places - 1, 0, -1):
+            paragraph = ranked[place]
+            if _gives_way(paragraph, steps):
+                ranked[place] = steps._replace(score=paragraph.score)
+                ranked[index] = paragraph._replace(score=steps.score)
+                return [*ranked, *(hit for hit in hits if hit.memory.get("pinned"))]
+    return list(hits)
+
+
+def _gives_way(hit: RankedMemory, steps: RankedMemory) -> bool:
+    text = hit.memory["content"]
+    if len(text) > _SHORT_CHARACTERS or _LIST_OR_ROW.search(text) or steps.score < _LEAST_STEPS_SHARE * hit.score:
+        return False
+    page = _read_metadata(hit.memory).get("origin")
+    return page is not None and page == _read_metadata(steps.memory).get("origin")
+
+
+def _read_metadata(row: MemoryRow) -> dict[str, Any]:
+    return json.loads(row["metadata"] or "null") or {}

@@ -1,0 +1,120 @@
+"""Search an owner's memories as they were, with the ranking of the present.
+
+A memory that has not changed since still has its terms and its vector. Only the others are read from the log and
+embedded again; newer ones count for nothing, not even for the rarity of words. Hits are read from the log, too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+import numpy as np
+
+from mnemolog.domain.ports.queries import is_current
+from mnemolog.domain.ports.search import PastMemory, PastMoment, RankedMemory, SearchQuestion
+from mnemolog.domain.ports.storage import VectorHit
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.vectors.points import rank_hits
+from mnemolog.projections.words.metadata import Metadata
+from mnemolog.projections.words.owners import TextVersion, Unchanged, WordMatches
+from mnemolog.projections.words.scoring import TermIndex
+from mnemolog.recall.memories.ranking import Candidate, MemoryRanking, Nearest
+
+
+class PastSearch:
+    """One search over an owner's past memories."""
+
+    def __init__(self, question: SearchQuestion, past: PastMoment, nearest_today: Nearest) -> None:
+        self._question = question
+        self._past = past
+        self._nearest_today = nearest_today
+        self._today = WordMatches([], {}, np.zeros(0), TermIndex())
+        self._is_unchanged = np.zeros(0, bool)
+        self._replayed: dict[str, PastMemory] = {}
+
+    async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
+        """Return the best memories. Without `unchanged`, all are replayed."""
+        changed = None
+        if unchanged is not None:
+            self._today, self._is_unchanged, changed = unchanged
+        if changed is None or changed:
+            self._replayed = {
+                past_memory.memory["id"]: past_memory
+                for past_memory in await self._past.read(changed, embed=query is not None)
+            }
+        matches = await asyncio.to_thread(self._match_words)
+
+        async def get_matches() -> WordMatches:
+            return matches
+
+        ranking = MemoryRanking(
+            self._question, nearest=self._find_nearest, match_words=get_matches, read_hits=self._read_hits
+        )
+        await ranking.prepare()
+        return await ranking.rank(query)
+
+    def _match_words(self) -> WordMatches:
+        """Match the query's words, with the replayed texts appended after the unchanged ones."""
+        today = self._today
+        query = self._question.text
+        where = self._question.where
+
+        rows = dict(enumerate((past_memory.memory for past_memory in self._replayed.values()), len(self._is_unchanged)))
+        today.texts.add([row["content"] for row in rows.values()])
+        names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
+        places = {**today.places, **{row["id"]: place for place, row in rows.items()}}
+
+        eligible = None
+        if where is not None:
+            eligible_unchanged = self._is_unchanged if today.eligible is None else self._is_unchanged & today.eligible
+            eligible = np.append(
+                eligible_unchanged, Metadata([row["metadata"] for row in rows.values()]).match_condition(where)
+            )
+
+        identical = [place for place in today.identical if self._is_unchanged[place]]
+        identical += [
+            place for place, row in rows.items() if row["content"] == query and (eligible is None or eligible[place])
+        ]
+        return WordMatches(names, places, today.texts.scores(query), today.texts, eligible, identical)
+
+    async def _find_nearest(
+        self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
+    ) -> Sequence[VectorHit]:
+        replayed = self._replayed.keys() if candidate_ids is None else self._replayed.keys() & candidate_ids
+        hits = [
+            VectorHit(row["id"], row["text_version"], float(np.clip(np.dot(np.asarray(memory_vector), vector), 0, 1)))
+            for row, memory_vector in (self._replayed[identifier] for identifier in replayed)
+        ]
+        return rank_hits([*hits, *await self._find_nearest_unchanged(vector, top, candidate_ids)], top)
+
+    async def _find_nearest_unchanged(
+        self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
+    ) -> list[VectorHit]:
+        """Search today's index for memories unchanged since the moment, widening until `top` or all are found."""
+        unchanged_places = np.flatnonzero(self._is_unchanged)
+        count = top
+        while len(unchanged_places):
+            if candidate_ids is None and len(unchanged_places) <= count:
+                candidate_ids = [self._today.names[place].id for place in unchanged_places.tolist()]
+            hits = await self._nearest_today(vector, count + 1, candidate_ids)
+            unchanged_hits = []
+            for hit in hits:
+                position = self._today.place(hit[:2])
+                if position is not None and self._is_unchanged[position]:
+                    unchanged_hits.append(hit)
+
+            if len(unchanged_hits) >= top or len(hits) <= count:
+                return unchanged_hits
+            # Newer and changed memories have taken places in today's index, so more are asked for.
+            count *= 4
+        return []
+
+    async def _read_hits(self, candidates: Sequence[Candidate]) -> list[RankedMemory]:
+        past_memories = await self._past.read({candidate.name.id for candidate in candidates}, embed=False)
+        rows = {row["id"]: row for row, _ in past_memories if is_current(row, self._past.time or 0)}
+        return [
+            RankedMemory(rows[candidate.name.id], candidate.score, candidate.similarity)
+            for candidate in candidates
+            if candidate.name.id in rows
+        ]

@@ -1,0 +1,275 @@
+"""Rank one owner's memories, present or past.
+
+1. Candidates are the best by meaning and the best by words, among the memories that the question is about
+   (`memory_filter`). So the number of rows read does not grow with the number of excluded memories.
+2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
+   by meaning alone, `similarity` and `threshold` use the plain cosine.
+3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.queries import date_memory
+from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
+from mnemolog.domain.ports.storage import LEAST_COSINE_ACROSS_PRECISIONS, VectorHit, meets_threshold
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.words.metadata import Mask
+from mnemolog.projections.words.owners import TextVersion, WordMatches
+from mnemolog.projections.words.scoring import TermIndex, select_best
+from mnemolog.projections.words.splitting import fold_text
+from mnemolog.recall.memories.filter import MemoryFilter, filter_memories
+from mnemolog.recall.planning.query import weigh_query
+from mnemolog.recall.weights import WEIGHTS
+
+_MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
+"""Candidates per requested memory. If they are too few, more are read."""
+_COMPARISONS_PER_LOOKUP = 12
+"""One lookup by id costs the index as much as this many comparisons.
+
+So ids are passed only if a smaller share is eligible. Otherwise all memories are compared, and the hits filtered.
+"""
+_ROUNDING = 1e-6
+_NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
+
+Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
+CosineByVersion = dict[TextVersion, float]
+
+
+class Candidate(NamedTuple):
+    """A memory before its row is read."""
+
+    name: TextVersion
+    score: float
+    similarity: float | None
+
+
+class MemoryRanking:
+    """One search: `prepare`, then `rank`."""
+
+    def __init__(
+        self,
+        question: SearchQuestion,
+        *,
+        nearest: Nearest,
+        match_words: Callable[[], Awaitable[WordMatches]],
+        read_hits: Callable[[Sequence[Candidate]], Awaitable[list[RankedMemory]]],
+    ) -> None:
+        """`nearest` is `Vectors.search` in a scope. `read_hits` drops the candidates that may not be shown."""
+        self._question = question
+        self._nearest = nearest
+        self._match_words = match_words
+        self._read_hits = read_hits
+        self._words = _NO_WORDS
+        self._filter = MemoryFilter()
+
+    async def prepare(self) -> None:
+        """Match the words and the metadata condition, which needs no model."""
+        if self._question.mode != "meaning" or self._question.where is not None:
+            await asyncio.sleep(0)  # let the embedding start first
+            await self._load_words()
+
+    async def _load_words(self) -> None:
+        if self._words is _NO_WORDS:
+            self._words = await self._match_words()
+            self._filter = filter_memories(self._words, self._question)
+
+    async def rank(self, query: Encoding | None) -> list[RankedMemory]:
+        """Return the best memories; without an encoding, by words, or none in the mode "meaning"."""
+        count = limit = self._question.limit
+        while True:
+            if self._question.newest_first:
+                candidates, exhausted = self._score_dates(count)
+            elif self._question.mode == "meaning":
+                candidates, exhausted = await self._score_meaning(query, count) if query else ([], True)
+            else:
+                candidates, exhausted = await self._score_both(query, count)
+
+            candidates = self._sort(candidates)
+            hits, refused = await self._read_best(candidates, count)
+            if self._filter.stands_for_copies(map(self._words.place, refused)):
+                # The newest of equal texts may have expired just now, and then an older one takes its place.
+                self._filter = filter_memories(self._words, self._question, with_copies=True)
+            elif exhausted or len(hits) >= limit:
+                return hits[:limit]
+            else:
+                await self._load_words()  # A search by meaning may have met retired memories.
+                count *= 4
+
+    async def _read_best(
+        self, candidates: Sequence[Candidate], page_size: int
+    ) -> tuple[list[RankedMemory], set[TextVersion]]:
+        """Read candidates until there are enough hits. Return these, and the candidates that may not be shown."""
+        hits: list[RankedMemory] = []
+        refused: set[TextVersion] = set()
+        for start in range(0, len(candidates), page_size):
+            page = candidates[start : start + page_size]
+            new_hits = await self._read_hits(page)
+            shown_ids = {hit.memory["id"] for hit in new_hits}
+            refused.update(candidate.name for candidate in page if candidate.name.id not in shown_ids)
+            hits = _keep_newest_copies([*hits, *new_hits]) if self._question.for_prompt else [*hits, *new_hits]
+            if len(hits) >= self._question.limit:
+                break
+        return hits, refused
+
+    def _score_dates(self, count: int) -> tuple[list[Candidate], bool]:
+        """Return the newest memories with scores that fall from 1 to 0.5, and whether there are no others."""
+        dates = self._words.dates
+        eligible = self._filter.eligible
+        places = np.arange(len(dates)) if eligible is None else np.flatnonzero(eligible)
+        newest = places[np.argsort(dates[places], kind="stable")[::-1][:count]]
+        names = self._list_names(newest.tolist())
+        return [Candidate(name, 1 - rank / (2 * count), None) for rank, name in enumerate(names)], len(places) <= count
+
+    async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
+        """Return the nearest memories, and whether there are no others."""
+        nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
+        cosines = list(nearest_cosines.values())
+        is_tie = len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]
+        if is_tie or any(LEAST_COSINE_ACROSS_PRECISIONS <= cosine < 1 - _ROUNDING for cosine in cosines):
+            await self._load_words()
+            nearest_cosines |= await self._compare(query.vector, self._list_names(self._filter.identical[:count]))
+            nearest_cosines = self._round_up_identical(nearest_cosines)
+        return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
+
+    async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
+        """Return the best candidates, and whether there are no others. Outside a named period, they must be strong."""
+        eligible = self._filter.eligible
+        on_topic = self._filter.on_topic
+        candidates, highest_left = await self._score_among(query, count, eligible)
+        if on_topic is None:
+            return candidates, self._is_exhausted(highest_left)
+        is_settled = highest_left is None or highest_left < WEIGHTS.memory_outside_period
+        on_topic_candidates, highest_left = await self._score_among(query, count, on_topic)
+        strong = [candidate for candidate in candidates if candidate.score >= WEIGHTS.memory_outside_period]
+        by_name = {candidate.name: candidate for candidate in (*strong, *on_topic_candidates)}
+        return list(by_name.values()), is_settled and self._is_exhausted(highest_left)
+
+    def _is_exhausted(self, highest_left: float | None) -> bool:
+        """Return whether no other memory can be a hit, given an upper bound for their scores."""
+        return highest_left is None or highest_left < self._find_least_score()
+
+    def _find_least_score(self) -> float:
+        """Return the score that a hit needs, which only a question with `must_match` limits."""
+        if not self._question.must_match:
+            return -math.inf
+        share = min(math.log(len(self._words.scores) or 1, WEIGHTS.many_memories), 1.0)
+        return WEIGHTS.match_among_one + share * (WEIGHTS.match_among_many - WEIGHTS.match_among_one)
+
+    async def _score_among(
+        self, query: Encoding | None, count: int, among: Mask | None
+    ) -> tuple[list[Candidate], float | None]:
+        """Return the best candidates, and an upper bound for the other memories' scores, or None if there are none."""
+        words = self._words
+        threshold = self._question.threshold
+        places = select_best(words.scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
+        identical = [place for place in self._filter.identical if among is None or among[place]]
+        names = self._list_names([*places, *identical[:count]])
+        no_more_words = len(places) < _WORD_CANDIDATES * count or threshold is not None
+        words_left = 0.0 if no_more_words else float(words.scores[places[-1]])
+        if query is None:
+            candidates = [Candidate(name, self._score_words(name), None) for name in names]
+            return candidates, None if no_more_words else words_left
+        vector = query.vector if threshold else weigh_query(query, words.texts).vector
+        nearest_cosines, exhausted = await self._find_near(vector, _MEANING_CANDIDATES * count, among)
+        names = list(dict.fromkeys([*nearest_cosines, *names]))
+        cosines = dict(nearest_cosines) if vector is query.vector else {}
+        compared = nearest_cosines if self._question.for_prompt else cosines
+        cosines |= await self._compare(query.vector, [name for name in names if name not in compared])
+        cosines = self._round_up_identical(cosines)
+        # Candidates found only by words use the plain cosine instead, which saves a third call to the index.
+        farthest = min(nearest_cosines.values(), default=1.0)
+        share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
+        meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
+
+        def score(name: TextVersion) -> float:
+            if name not in meaning and not self._question.waits:
+                return self._score_words(name)
+            return share * meaning.get(name, 0) + (1 - share) * self._score_words(name)
+
+        candidates = [Candidate(name, score(name), cosines.get(name)) for name in names]
+        return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
+
+    def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
+        """Return the candidates that reach the threshold and the least score, best first.
+
+        A text that equals the query is promoted to the top.
+        """
+        if (threshold := self._question.threshold) is not None:
+            candidates = [
+                candidate
+                for candidate in candidates
+                if candidate.similarity is not None and meets_threshold(candidate.similarity, threshold)
+            ]
+        least_score = self._find_least_score()
+        candidates = [candidate for candidate in candidates if candidate.score >= least_score]
+
+        identical = set(self._list_names(self._filter.identical))
+        top = max((candidate.score for candidate in candidates), default=0.0)
+        lowest_promoted = top - _ROUNDING if self._question.mode == "meaning" else 0.0
+        promoted = [
+            candidate._replace(score=top)
+            if candidate.name in identical and candidate.score >= lowest_promoted
+            else candidate
+            for candidate in candidates
+        ]
+        return sorted(
+            promoted, key=lambda candidate: (-candidate.score, candidate.name not in identical, candidate.name)
+        )
+
+    async def _find_near(
+        self, vector: Sequence[float], top: int, eligible: Mask | None
+    ) -> tuple[CosineByVersion, bool]:
+        """Return about `top` nearest of the eligible memories, and whether no others reach the threshold."""
+        words = self._words
+        candidate_ids = None
+        if eligible is not None:
+            eligible_places = np.flatnonzero(eligible)
+            if not len(eligible_places):
+                return {}, True
+            if len(eligible_places) * _COMPARISONS_PER_LOOKUP < len(eligible):
+                candidate_ids = [name.id for name in self._list_names(eligible_places.tolist())]
+            else:
+                # The hits are filtered afterwards, so proportionally more are needed.
+                top = top * len(eligible) // len(eligible_places)
+
+        hits = await self._nearest(vector, top, candidate_ids)
+        exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
+        if eligible is not None:
+            hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and eligible[place]]
+        return _index_by_name(hits), exhausted
+
+    async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> CosineByVersion:
+        return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
+
+    def _round_up_identical(self, cosines: CosineByVersion) -> CosineByVersion:
+        """Give the query's own text the cosine 1, also if the model has made its vector in another precision."""
+        names = self._list_names(self._filter.identical)
+        return cosines | {name: 1.0 for name in names if cosines.get(name, 0) >= LEAST_COSINE_ACROSS_PRECISIONS}
+
+    def _list_names(self, places: Sequence[int]) -> list[TextVersion]:
+        return list(dict.fromkeys(self._words.names[place] for place in places))
+
+    def _score_words(self, name: TextVersion) -> float:
+        place = self._words.place(name)
+        return 0.0 if place is None else float(self._words.scores[place])
+
+
+def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
+    """Deduplicate hits by text: keep the newest copy, at the rank of the first."""
+    newest: dict[str, RankedMemory] = {}
+    for hit in hits:
+        text = fold_text(hit.memory["content"])
+        if text not in newest or date_memory(hit.memory) > date_memory(newest[text].memory):
+            newest[text] = hit
+    return list(newest.values())
+
+
+def _index_by_name(hits: Sequence[VectorHit]) -> CosineByVersion:
+    return {TextVersion(hit.id, hit.version): hit.similarity for hit in hits}

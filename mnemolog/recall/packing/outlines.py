@@ -1,0 +1,149 @@
+"""Shorten a long text by its structure: keep its headings and the heads of its list items, and then its best parts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import numpy as np
+
+from mnemolog.projections.words.scoring import TermIndex
+from mnemolog.recall.language.passages import find_passage
+from mnemolog.recall.weights import WEIGHTS
+
+_CODE = re.compile(r"(?ms)^[ \t]*```.*?(?:^[ \t]*```[ \t]*$|\Z)")
+"""A fenced block of Markdown, which may lack its end."""
+_PART_START = re.compile(r"\n(?=#|\d{1,9}[.)] |[-*•] )|(?<=\n)\n(?=\S)")
+"""The break before a heading, an outer list item or a paragraph."""
+_HEADING = re.compile(r"#+ (.{1,90}?)(?::?$|(?<=.{70}) )")
+_ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
+"""The head is "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
+_BULLETS = ("- ", "* ", "• ")
+_CUT = "…"
+_FENCE = "```"
+_READ_CHARACTERS = 100_000
+_LINE_BYTES = 6
+"""What the beginning of a line costs in a block, as bytes of text."""
+_LEAST_BYTES = 120
+_BEST_PART_SHARE = 7 / 8
+
+
+def make_outline(text: str, query: str, most_bytes: int) -> str:
+    """Return the heads of a text, and in full the parts that fit the query best. Cuts are marked.
+
+    The heads get up to half of the bytes. They get less if the best part needs more, as a block of code may.
+    """
+    parts = _split_parts(text[:_READ_CHARACTERS])
+    best, *others = _rank_parts(parts, query)
+    reserved = min(max(_measure(parts[best]), most_bytes // 2), int(most_bytes * _BEST_PART_SHARE))
+    shown = _choose_heads(parts, most_bytes - reserved)
+    room = most_bytes - sum(map(_measure, shown))
+
+    for place in (best, *others):
+        room += _measure(shown[place])
+        if _measure(parts[place]) <= room:
+            shown[place] = parts[place]
+        elif place == best and room >= _LEAST_BYTES:
+            shown[place] = _cut_part(parts[place], query, room)
+        room -= _measure(shown[place])
+
+    if len(text) > _READ_CHARACTERS:
+        shown.append("")
+    return _join_parts(shown)
+
+
+def _split_parts(text: str) -> list[str]:
+    """Return the blocks of code, the headings, the outer list items and the paragraphs of a text."""
+    parts = []
+    for prose, code in zip(_CODE.split(text), [*_CODE.findall(text), ""], strict=True):
+        parts += [*_PART_START.split(prose), code]
+    return [part.strip("\n").rstrip() for part in parts if part.strip()] or [_CUT]
+
+
+def _rank_parts(parts: Sequence[str], query: str) -> list[int]:
+    """Return the positions of the parts, best first. A part also has the words of its heading, and code gains."""
+    titled = []
+    heading = ""
+    for part in parts:
+        if part.startswith("#"):
+            heading = part.partition("\n")[0][:200]
+        titled.append(f"{heading} {part}")
+
+    index = TermIndex()
+    index.add(titled)
+    is_code = np.array([bool(_CODE.match(part)) for part in parts])
+    return list(np.argsort(-index.scores(query) - WEIGHTS.code * is_code, kind="stable").tolist())
+
+
+def _choose_heads(parts: Sequence[str], room: int) -> list[str]:
+    """Return each part's head, or "" if it has none or there is no room. Bullets come after headings and numbers."""
+    heads = [""] * len(parts)
+    for place in sorted(range(len(parts)), key=lambda place: parts[place].startswith(_BULLETS)):
+        head = _shorten_to_head(parts[place])
+        if _measure(head) <= room:
+            heads[place] = head
+            room -= _measure(head)
+    return heads
+
+
+def _shorten_to_head(part: str) -> str:
+    """Return a heading, or a list item up to its first colon or dash; "" for any other part."""
+    first_line = part[:200].partition("\n")[0].rstrip()
+    is_bold = first_line.startswith("**")  # Models write such lines as headings.
+    plain_line = "# " * is_bold + first_line.replace("**", "")
+    match = _HEADING.match(plain_line) or _ITEM_HEAD.match(plain_line)
+    if not match:
+        return ""
+    is_all = part == first_line and part.replace("**", "").rstrip(":").endswith(match[1])
+    return part if is_all else match[1] + _CUT
+
+
+def _cut_part(part: str, query: str, most_bytes: int) -> str:
+    """Return the passage of prose that fits the query, or such lines of code in a closed fence."""
+    if not _CODE.match(part):
+        return find_passage(part, query, most_bytes)
+
+    fence, *lines = part.split("\n")
+    if lines and lines[-1].strip() == _FENCE:
+        lines.pop()
+    frame_bytes = _measure(f"{fence}\n{_CUT}\n{_CUT}\n{_FENCE}")
+    start, end = _choose_lines(lines, query, most_bytes - frame_bytes)
+    if start == end:  # No line of minified code fits.
+        return find_passage(part, query, most_bytes)
+    return "\n".join([fence, *[_CUT] * (start > 0), *lines[start:end], *[_CUT] * (end < len(lines)), _FENCE])
+
+
+def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int]:
+    """Return the start and the end of the run of lines that fits the query best, or else of the first run.
+
+    Code begins with imports or a page's head, so its first lines are seldom those that were asked for.
+    """
+    if not lines or room <= 0:
+        return 0, 0
+
+    index = TermIndex()
+    index.add(lines)
+    scores = index.scores(query)
+    gains = np.cumsum([0, *scores])
+    sizes = np.cumsum([0, *(_measure(line + "\n") for line in lines)])
+
+    starts = np.union1d([0], np.flatnonzero(scores))
+    ends = np.searchsorted(sizes, sizes[starts] + room, side="right") - 1
+    best = int(np.argmax(gains[ends] - gains[starts]))
+    start, end = int(starts[best]), int(ends[best])
+    if end == len(lines):  # The lines before the match get the room that is left.
+        start = int(np.searchsorted(sizes, sizes[end] - room))
+    return start, end
+
+
+def _join_parts(parts: Sequence[str]) -> str:
+    """Join the parts, with one mark for each run of empty ones."""
+    lines: list[str] = []
+    for part in parts:
+        if part or not (lines and lines[-1].endswith(_CUT)):
+            lines.append(part or _CUT)
+    return "\n".join(lines)
+
+
+def _measure(part: str) -> int:
+    return len(part.encode()) + _LINE_BYTES * bool(part)

@@ -1,0 +1,41 @@
+"""Tell how near a turn is to small talk, in whatever words. `wording` knows only the usual phrases.
+
+"I enjoyed our talk" matches every earlier farewell as well as a question matches its answer, and needs none of them.
+A turn is compared with two centres: the mean vectors of the English greetings and of the English thanks. They are
+stored for each built-in model, so that no process has to embed those phrases. `tools.small_talk_centres` makes them.
+"""
+
+from __future__ import annotations
+
+import json
+from functools import cache
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.embedding.model_traits import find_traits, shorten_model_name
+from mnemolog.recall.language.wording import is_request
+from mnemolog.recall.weights import WEIGHTS
+
+CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
+
+
+def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
+    """Return the encoding of a turn with its level of small talk. Only a built-in model gives a level."""
+    scale = find_traits(model).small_talk
+    # A request has no level, since "Who am I?" is as near to a greeting as many greetings are.
+    if scale is None or is_request(text):
+        return encoding
+    centres = load_centres(shorten_model_name(model))
+    if centres.shape[1] != len(encoding.vector):  # another model under a built-in model's name
+        return encoding
+    cosine = float(np.vecdot(centres, np.asarray(encoding.vector)).max())
+    return encoding._replace(small_talk_level=float(np.interp(cosine, scale, (0.0, WEIGHTS.small_talk_level))))
+
+
+@cache
+def load_centres(model: str) -> NDArray[np.float64]:
+    """Return the stored centres of a built-in model, by its short name."""
+    return np.array(json.loads(CENTRES_FILE.read_bytes())[model]["centres"])

@@ -1,0 +1,51 @@
+"""Decide which messages stand out, for a model that keeps every context in its history, such as a coding agent.
+
+Within one project, some message matches nearly every prompt, and the nearest text to an instruction is an older
+instruction.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.search import MessageQuestion
+from mnemolog.projections.messages.table import Mask, MessageTable
+from mnemolog.projections.words.scoring import Scores
+from mnemolog.projections.words.splitting import has_question
+from mnemolog.recall.weights import WEIGHTS
+
+_ROUTINE_CONVERSATIONS = 3
+"""A match that this many conversations reach is routine."""
+
+
+class Standard(NamedTuple):
+    """Which messages may be shown at all, and the strength that a message needs to be shown on its own."""
+
+    showable: Mask
+    bar: float
+
+
+def set_standard(
+    table: MessageTable, question: MessageQuestion, strength: Scores, allowed: Mask, recent: Mask
+) -> Standard:
+    """Return the relevance standard for a prompt. `recent` marks the messages of the running conversation."""
+    bar = WEIGHTS.least_reason
+    if question.sparing == "later":
+        in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)
+        bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
+    if has_question(question.text):
+        # People repeat a fact when the agent has forgotten it, so repeats must not hide the fact from a question about
+        # it.
+        routine = _measure_routine(table, strength, allowed & ~table.is_repeat)
+        return Standard(allowed, max(bar, min(routine + WEIGHTS.question_lead, WEIGHTS.sure_strength)))
+    is_no_order = table.by_assistant | (table.length > WEIGHTS.short_reply_bytes)
+    return Standard(allowed & is_no_order, max(bar, _measure_routine(table, strength, allowed) + WEIGHTS.lead))
+
+
+def _measure_routine(table: MessageTable, strength: Scores, counted: Mask) -> float:
+    """Return the strength that enough conversations reach to make it routine."""
+    best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
+    np.maximum.at(best, table.conversation[counted], strength[counted])
+    return float(np.sort(best)[-_ROUTINE_CONVERSATIONS])

@@ -1,0 +1,54 @@
+"""Recognise the messages that are on a query's subject, even if all of the owner's messages are.
+
+Other signals compare a message with the owner's others, so they see nothing in a log of one subject. This one compares
+it with the chance level: the cosine that unrelated texts seldom reach.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby
+
+import numpy as np
+
+from mnemolog.projections.embedding.encoding import Chance, Encoding
+from mnemolog.projections.embedding.model_traits import find_traits
+from mnemolog.projections.messages.table import Mask
+from mnemolog.projections.messages.vectors import NOT_COMPARED, Cosines
+from mnemolog.projections.words.stop_words import is_stop_word
+from mnemolog.recall.calibration.fitting import Calibration
+from mnemolog.recall.language.lists import ENGLISH
+from mnemolog.recall.language.wording import detect_languages, split_words
+from mnemolog.recall.weights import WEIGHTS
+
+
+def add_chance(model: str, calibration: Calibration | None, text: str, encoding: Encoding) -> Encoding:
+    """Return the encoding of a query with its chance level: a built-in model's own, or else the calibrated one."""
+    if calibration is None or encoding.readable < WEIGHTS.readable:
+        return encoding
+
+    levels = find_traits(model).chance
+    if levels is None:
+        usual, level = calibration.unrelated.tolist()
+        return encoding._replace(chance=Chance(usual, level)) if usual < level else encoding
+
+    in_english, in_others = levels
+    return encoding._replace(chance=Chance(level=in_english if _is_english(text, encoding) else in_others))
+
+
+def _is_english(text: str, encoding: Encoding) -> bool:
+    """Tell whether a text is English. An unlisted language shows in the many words that the model must split."""
+    if ENGLISH not in detect_languages(split_words(text)):
+        return False
+    if encoding.tokens is None:
+        return True
+
+    words = [(word, len(list(pieces))) for word, pieces in groupby(encoding.tokens.words) if word.isalpha()]
+    return 2 * sum(pieces > 1 for _, pieces in words) <= 1 + sum(is_stop_word(word) for word, _ in words)
+
+
+def mark_main_subject(cosines: Cosines, counted: Mask, chance: Chance) -> Mask:
+    """Return which of the `counted` messages are on the query's subject. Return none unless a large share are."""
+    best = cosines.plain[counted].max(initial=0.0)
+    least = max(chance.level, chance.usual + WEIGHTS.same_subject * (best - chance.usual))
+    on_subject: Mask = counted & (np.where(cosines.plain == NOT_COMPARED, cosines.hidden_mean, cosines.plain) >= least)
+    return on_subject if on_subject.sum() >= WEIGHTS.main_subject * counted.sum() else np.zeros_like(counted)

@@ -1,0 +1,259 @@
+"""The port `Search`: memories (`memory_search`) and messages (`recall`), with one model for their queries."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.search import (
+    FoundMemory,
+    IndexProgress,
+    MessageAnswer,
+    MessageQuestion,
+    PastMoment,
+    Period,
+    SearchAnswer,
+    SearchQuestion,
+    Secrets,
+)
+from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
+from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.projections.circuit_breaker import share_wait_budget
+from mnemolog.projections.embedding.encoding import Encoding, encode, join_encodings
+from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
+from mnemolog.projections.messages.indexed_vectors import IndexedVectors
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.projections.messages.vectors import MessageVectors
+from mnemolog.projections.vectors.freshness import WaitIndexed
+from mnemolog.projections.vectors.message_indexer import MessageIndexer, MessageIndexing
+from mnemolog.projections.words.owners import WordSearch
+from mnemolog.recall.calibration.calibrator import Calibrator
+from mnemolog.recall.history.recent_queries import RecentQueries
+from mnemolog.recall.language.passages import keep_ends
+from mnemolog.recall.memories.handbook import prefer_steps
+from mnemolog.recall.memories.search import HybridSearch
+from mnemolog.recall.messages import MessageSearch
+from mnemolog.recall.planning.small_talk import add_small_talk_level
+from mnemolog.recall.planning.topic import Topic, read_topic
+
+_ALL_TIMES = Period(-(1 << 62), 1 << 62)
+_EMBEDDED_QUERY_CHARACTERS = 1_000
+"""The most characters of a message query that are embedded. Such a query is often a whole message."""
+_SHARED_HITS = 12
+"""More than a context takes, because some may be pinned or excluded, and a page's steps rank behind its paragraphs."""
+
+
+class ScopedSearch:
+    """Implements the port `Search`."""
+
+    def __init__(  # noqa: PLR0913 -- its ports and settings
+        self,
+        store: Store,
+        vectors: Vectors,
+        embedder: Embedder,
+        indexed: WaitIndexed,
+        *,
+        wait: float,
+        partitions: int = 1,
+        cache_bytes: int = 256 << 20,
+        message_vectors: MessageVectors | None = None,
+        indexing: MessageIndexing | None = None,
+        behind: Callable[[], str] = lambda: "",
+        clock: Callable[[], int] = lambda: time.time_ns() // 1_000,
+        locate_models: Callable[[], Path] | None = None,
+        allows_statements: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """`wait` is how many seconds to wait for the index; `behind` returns why it is not up to date.
+
+        By default the vectors of messages are in the index, too, and this process embeds them. `locate_models`
+        returns the folder for the calibration of a model that is not built in.
+        """
+        message_vectors = message_vectors or IndexedVectors(vectors)
+        self._indexing = indexing or MessageIndexer(store, message_vectors, embedder)
+        self._vectors = vectors
+        self._embedder = embedder
+        self._behind = behind
+        self._queries = QueryBatcher(embedder, wait)
+        self._wait = wait
+        self._partitions = partitions
+        self._words = WordSearch(store, cache_bytes // 4)
+        self._memories = HybridSearch(store, vectors, indexed, self._words, wait=wait, clock=clock)
+        self._allows_statements = allows_statements
+        self._calibrator = Calibrator(embedder, locate_models, wait)
+        self._messages = MessageSearch(
+            store, message_vectors, self._indexing, self._calibrator, wait=wait, cache_bytes=cache_bytes * 3 // 4
+        )
+
+    async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
+        """Return at most `top` memories with at least this similarity, best first. Raises Unavailable."""
+        answer = await self.find(scope, SearchQuestion(query, "meaning", threshold=threshold, limit=top, strict=True))
+        return [FoundMemory(hit.memory, hit.score) for hit in answer.hits]
+
+    async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
+        """Return the best memories for a query, by meaning and words."""
+        with share_wait_budget():
+            return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
+
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
+        """Return the result that `find` would have given in the past, without the memories that were erased since."""
+        with share_wait_budget():
+            return await self._memories.find_past(
+                self._find_partition(scope), scope, question, self._encode(question.text), past
+            )
+
+    async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
+        """Return the best messages for a query."""
+        partition = self._find_partition(scope)
+        topic, recent = await self._messages.read_question(partition, scope, question)
+        query = self._encode_once(question.text, recent)
+        with share_wait_budget():
+            return await self._messages.find(partition, scope, question, topic, query)
+
+    async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
+        """Return the best memories and the best messages, of the kinds that the question includes."""
+        if not self._allows_statements():
+            if question.is_greeting:
+                return SearchAnswer([]), MessageAnswer([])
+            question = replace(question, statements=0, recent_tokens=0, turn="")
+        with share_wait_budget():
+            return await self._find_both(scope, question)
+
+    async def _find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
+        partition = self._find_partition(scope)
+        if "messages" not in question.include:
+            query = self._add_level(self._encode_once(question.text, RecentQueries()))
+            topic = read_topic(question, MessageTable())
+            return await self._find_memories(scope, question, topic, query), MessageAnswer([])
+
+        topic, recent = await self._messages.read_question(partition, scope, question)
+        if len(question.turns) > 1 and self._queries.may_have_tokens:
+            query = self._add_level(self._encode_thread(question, recent))
+        else:
+            query = self._add_level(self._encode_once(topic.subject or question.text, recent))
+        messages = self._messages.find(partition, scope, question, topic, query)
+        if "memories" not in question.include:
+            return SearchAnswer([]), await messages
+        return await asyncio.gather(self._find_memories(scope, question, topic, query), messages)
+
+    async def _find_memories(
+        self, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
+    ) -> SearchAnswer:
+        """Return the owner's best memories for a context, and then the shared ones that match."""
+        own = self._memories.find(self._find_partition(scope), scope, _ask_for_memories(question, topic), query)
+        if not question.with_shared or topic.is_overview:  # An overview is only about the person.
+            return await own
+
+        shared = self._find_shared(scope._replace(invoker=SHARED), _ask_for_shared(question, topic), query)
+        answers = await asyncio.gather(own, shared)
+        return SearchAnswer([hit for hits, _ in answers for hit in hits], sum(waiting for _, waiting in answers))
+
+    async def _find_shared(self, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
+        """Search shared memories. If their partition is away, they count as one memory that is waiting."""
+        try:
+            hits, waiting = await self._memories.find(self._find_partition(scope), scope, question, query)
+        except Unavailable:
+            return SearchAnswer([], waiting=1)
+        return SearchAnswer(prefer_steps(hits), waiting)
+
+    async def find_secrets(self, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
+        """Return which of some messages give a secret."""
+        with share_wait_budget():
+            return await self._messages.find_secrets(self._find_partition(scope), scope, messages)
+
+    async def advance_index(self, scope: Scope) -> IndexProgress:
+        """Start embedding an owner's texts, wait a few seconds, and return the progress.
+
+        Raises Unavailable if the model or the index is unavailable. No message is embedded with a model that the index
+        rejects.
+        """
+        partition = self._find_partition(scope)
+        messages = await self._messages.advance_index(partition, scope, partial(self._require_index, partition))
+        memories = await self._memories.wait_for_index(partition, scope, self._encode("index"))
+        if memories.waiting:
+            await self._require_index(partition)
+        return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
+
+    async def wind_down(self) -> None:
+        """Keep embedding the waiting messages briefly. Call this before a short-lived process exits."""
+        await asyncio.gather(self._indexing.wind_down(self._wait), self._calibrator.wait(self._wait))
+
+    def measure_cache(self) -> int:
+        """Return the approximate size in bytes of the cached indexes of recently searched owners."""
+        return self._words.size + self._messages.size
+
+    def count_backlog(self) -> int:
+        """Return how many messages this process is still going to embed."""
+        return self._indexing.count_backlog()
+
+    def explain_lag(self) -> str:
+        """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
+        return self._behind()
+
+    async def _require_index(self, partition: int) -> None:
+        """Wait for the model. Raises Unavailable if it or the index cannot be used."""
+        await asyncio.to_thread(encode, self._embedder, [])
+        await self._vectors.checkpoint(partition)
+
+    def _find_partition(self, scope: Scope) -> int:
+        return partition_of(slot_of(*scope), self._partitions)
+
+    def _encode(self, text: str) -> LazyEncoding:
+        return LazyEncoding(self._queries.encode, text, self._wait)
+
+    def _encode_once(self, text: str, recent: RecentQueries) -> LazyEncoding:
+        return recent.share(self._encode(keep_ends(text, _EMBEDDED_QUERY_CHARACTERS)))
+
+    def _encode_thread(self, question: MessageQuestion, recent: RecentQueries) -> LazyEncoding:
+        """Return the encoding of several turns. With token vectors, it is joined from theirs, which are cached."""
+
+        async def join_turns(text: str) -> Encoding:
+            parts = [await self._encode_once(turn, recent).get() for turn in question.turns]
+            return join_encodings(parts) or await self._queries.encode(text)
+
+        return LazyEncoding(join_turns, keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS), self._wait)
+
+    def _add_level(self, query: LazyEncoding) -> LazyEncoding:
+        """Return the encoding of a turn with its level of small talk."""
+
+        async def encode_with_level(embedded_text: str) -> Encoding:
+            encoding = await query.get()  # The model's name is known once it is loaded.
+            return add_small_talk_level(self._embedder.model, embedded_text, encoding)
+
+        return LazyEncoding(encode_with_level, query.text, self._wait)
+
+
+def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
+    """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
+    since = _ALL_TIMES.start if question.since is None else question.since
+    until = _ALL_TIMES.end if question.until is None else question.until
+    threshold = None if topic.selects else question.threshold or None
+
+    return SearchQuestion(
+        question.text,
+        where=question.where,
+        threshold=threshold,
+        limit=question.limit,
+        periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
+        named_periods=topic.periods if topic.selects else None,
+        named_days=topic.days if topic.selects else (),
+        newest_first=topic.is_overview or question.is_greeting,
+        for_prompt=True,
+    )
+
+
+def _ask_for_shared(question: MessageQuestion, topic: Topic) -> SearchQuestion:
+    """Return the search for shared memories. They must match, and one import must not delay everybody's turns."""
+    return replace(
+        _ask_for_memories(question, topic),
+        threshold=question.threshold or None,
+        must_match=question.threshold is None,
+        limit=_SHARED_HITS,
+        waits=False,
+    )

@@ -1,0 +1,70 @@
+"""Answer a question that looks back and names no subject, such as "What do you know about me?".
+
+No text is more similar to such a question than another, so it gets the person's own messages, newest first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import chain
+
+import numpy as np
+
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.search import RankedMessage
+from mnemolog.projections.messages.table import Mask, MessageTable
+from mnemolog.projections.words.splitting import fold_text
+from mnemolog.recall.history.exchanges import find_exchanges
+from mnemolog.recall.language.wording import (
+    is_small_talk,
+)
+from mnemolog.recall.planning.asks_overview import asks_for_overview
+from mnemolog.recall.weights import WEIGHTS
+
+_READ_MESSAGES = 1_000
+
+Unit = list[int]
+"""The position of a message, or those of a question and its short replies."""
+
+
+def list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
+    """Return the person's messages, newest first. Their questions say less about them, so these get fewer places."""
+    places = np.flatnonzero(among & ~table.by_assistant)[::-1]
+    places = places[np.argsort(-table.time[places], kind="stable")]
+    asks = table.asks[places]
+    turns = np.where(asks, np.cumsum(asks) * WEIGHTS.statements_per_question, np.cumsum(~asks))
+    places = places[np.lexsort((asks, turns))[:_READ_MESSAGES]]
+    exchanges = find_exchanges(table, among).keep(np.isin(np.arange(len(table)), places))
+    units = {place: unit for unit in map(exchanges.list_places, range(len(exchanges.starts))) for place in unit}
+    return [units.get(place, [place]) for place in places.tolist()]
+
+
+async def collect_overview(
+    units: Sequence[Unit], limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Mapping[int, MessageRow | None]]]
+) -> list[RankedMessage]:
+    """Return the messages of the first `limit` units that may be shown, without copies and small talk."""
+    chosen: dict[tuple[str, ...], list[MessageRow]] = {}
+    for start in range(0, len(units), 2 * limit):
+        page = units[start : start + 2 * limit]
+        rows = await read_rows(list(dict.fromkeys(chain(*page))))
+        for unit in page:
+            shown = list(filter(None, (rows[place] for place in unit)))
+            if rows[unit[0]] and _is_telling(shown):
+                chosen.setdefault(tuple(f"{row.get('name')} {fold_text(row['content'])}" for row in shown), shown)
+        if len(chosen) >= limit:
+            break
+
+    return [
+        RankedMessage(row, -WEIGHTS.overview_step * rank)
+        for rank, shown in enumerate(list(chosen.values())[:limit])
+        for row in shown
+    ]
+
+
+def _is_telling(rows: Sequence[MessageRow]) -> bool:
+    """Tell whether a unit says something about the person. "Yes" does, after "Are you vegan?"."""
+    opening = rows[0]["content"]
+    has_person = any(row["role"] != "ASSISTANT" for row in rows)
+    if has_person and is_small_talk(opening):  # "How are you?" may get more than "Fine."
+        return not all(is_small_talk(row["content"]) for row in rows if row["role"] != "ASSISTANT")
+    return has_person and not asks_for_overview(opening)

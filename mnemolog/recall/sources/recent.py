@@ -1,0 +1,100 @@
+"""Offer a context what was said last, whatever the turn says. No rule of wording or of language decides this.
+
+1. In a chat's first turns, the last chat's ending comes first. The user's own messages follow, newest first.
+2. A short reply comes with its question. Other answers stay out: they would meet few needs, and expose more.
+3. A secret stays out. A long message is judged whole, and then keeps its beginning and its end.
+
+The service drops what could bring hidden text back (`service.recall.recent_filter`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import numpy as np
+
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.search import MessageQuestion, RankedMessage
+from mnemolog.projections.messages.table import NONE, Mask, select_top
+from mnemolog.recall.history.snapshot import History
+from mnemolog.recall.language.passages import add_last_question
+from mnemolog.recall.weights import WEIGHTS
+
+_ENDING_MESSAGES = 4
+_OPENING_TURNS = 2
+_BEGINNING_CHARACTERS, _END_CHARACTERS = 180, 120
+_WORD_AT_END, _WORD_AT_START = re.compile(r"\s\S{0,20}\Z"), re.compile(r"\A\S{0,20}\s")
+_DATE_TOKENS, _TOKEN_CHARACTERS, _LINE_SHARE = 11, 4, 5
+
+
+async def collect_recent(
+    history: History, among: Mask, question: MessageQuestion, found: Sequence[RankedMessage]
+) -> list[RankedMessage]:
+    """Return the recent messages, newest first. Nothing is read if the lines that were `found` leave no room."""
+    has_room = _may_have_room(found, question.recent_tokens)
+    if not has_room and len(question.turn.encode()) > WEIGHTS.resuming_bytes:
+        return []
+
+    table = history.table
+    newest = select_top(np.where(among & ~table.is_step, table.time, -np.inf), question.limit).tolist()
+    ending = _list_ending(history, newest, question)
+    places = [place for place in newest if place in ending or (has_room and not table.by_assistant[place])]
+    shown = await _read_harmless(history, history.add_questions(places))
+
+    hits = []
+    for place in filter(shown.__contains__, places):
+        hit = RankedMessage(_shorten(shown[place]), table.time[place], source="ending" if place in ending else "recent")
+        asked = history.find_question(place)
+        if asked == NONE or not table.asks[asked]:
+            hits.append(hit)
+        elif asked in shown and among[asked]:
+            hits.append(hit._replace(only_with=() if place in history.probes.in_first_person else (table.ids[asked],)))
+            if asked not in ending:
+                hits.append(hit._replace(message=_keep_question(shown[asked])))
+        elif place in history.probes.in_first_person:  # "In Porto." alone may be about anybody.
+            hits.append(hit)
+    return hits
+
+
+def _may_have_room(found: Sequence[RankedMessage], budget: int) -> bool:
+    """Estimate whether some lines leave room in a budget. Packing cuts a long one to its share."""
+    lengths = {hit.message["id"]: len(hit.message["content"]) for hit in found}
+    tokens = sum(min(_DATE_TOKENS + length // _TOKEN_CHARACTERS, budget // _LINE_SHARE) for length in lengths.values())
+    return tokens < WEIGHTS.surely_full * budget
+
+
+def _list_ending(history: History, newest: Sequence[int], question: MessageQuestion) -> list[int]:
+    """Return the last other chat's final messages; none once the ongoing chat has a subject of its own."""
+    table = history.table
+    in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
+    earlier_turns = np.count_nonzero(in_ongoing & ~table.by_assistant) - (table.find_open_turn(question) != NONE)
+    if earlier_turns >= _OPENING_TURNS:
+        return []
+
+    others = [place for place in newest if not in_ongoing[place]]
+    return [place for place in others if table.conversation[place] == table.conversation[others[0]]][:_ENDING_MESSAGES]
+
+
+async def _read_harmless(history: History, places: Sequence[int]) -> dict[int, MessageRow]:
+    """Return the rows of the messages that are neither hidden nor secret."""
+    secrets = await history.find_secrets(places)
+    rows = await history.reader.read(places)
+    return {place: row for place, row in rows.items() if row and place not in secrets}
+
+
+def _shorten(row: MessageRow) -> MessageRow:
+    """Cut out the middle of a long message, between words if it has spaces."""
+    text = row["content"]
+    if len(text) <= _BEGINNING_CHARACTERS + _END_CHARACTERS:
+        return row
+    beginning = _WORD_AT_END.sub("", text[:_BEGINNING_CHARACTERS])
+    end = _WORD_AT_START.sub("", text[-_END_CHARACTERS:])
+    return {**row, "content": f"{beginning} … {end}"}
+
+
+def _keep_question(row: MessageRow) -> MessageRow:
+    """Return a short answer whole, and of a long one the question that the next message replies to."""
+    if len(row["content"]) <= _BEGINNING_CHARACTERS + _END_CHARACTERS:
+        return row
+    return {**row, "content": add_last_question("", row["content"]).strip()}

@@ -1,0 +1,179 @@
+"""Offer what a user has said about themselves. "I'm vegan" matters for a recipe, and is not similar to one.
+
+1. A probe is a direction among the vectors, so a turn finds its candidates as a query finds its matches.
+2. A statement ranks by how surely it tells a lasting fact, whether the turn needs facts of its kind, and how similar it
+   is to the turn.
+3. A later statement of the same kind, such as another home, may change an earlier one, which is shown only with it.
+4. Rows are read as for any hit, so withdrawn, erased and filtered messages stay out. So do secrets and logs.
+5. A short reply such as "Peanuts." comes with the question that it answers.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+import numpy as np
+
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.ports.search import RankedMessage
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.messages.table import NONE, Mask, Places, select_top
+from mnemolog.projections.words.scoring import Scores
+from mnemolog.recall.calibration.fitting import (
+    CHANGE,
+    LASTING,
+    TOLD_KINDS,
+    Calibration,
+    Matrix,
+)
+from mnemolog.recall.history.reader import Rows
+from mnemolog.recall.history.snapshot import History
+from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, cut_question, cut_statement
+from mnemolog.recall.ranking.selection import choose_among_copies
+from mnemolog.recall.weights import WEIGHTS
+
+_ROUNDS = 5
+_BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
+"""A turn's candidates in a long history: the best in each of two directions, and the newest."""
+_ALL_UP_TO_MESSAGES = 250
+
+
+async def find_statements(history: History, among: Mask, calibration: Calibration, encoding: Encoding) -> Places:
+    """Return the messages of the open table that seem to be statements, oldest first. Raises Unavailable."""
+    table, probes = history.table, history.probes
+    places = np.flatnonzero(among & table.embedded & ~table.by_assistant)
+    if len(places) > _ALL_UP_TO_MESSAGES:
+        distinct = places[choose_among_copies(table.text_number[places], places)]
+        best = await history.vectors.find_best(distinct, _make_directions(calibration, encoding), _BEST_MESSAGES)
+        first_copies = table.text_number[best]  # The newest copy may turn out to be withdrawn.
+        first_copies = first_copies[among[first_copies] & ~table.by_assistant[first_copies]]
+        places = np.unique(np.concatenate([best, first_copies, distinct[-_NEWEST_MESSAGES:]]))
+
+    candidates = places[np.argsort(table.time[places], kind="stable")].tolist()
+    await probes.add(candidates, calibration)
+    return np.array([place for place in candidates if _seems_statement(history, place)], np.intp)
+
+
+def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
+    """Return where a turn's statements lie among the vectors: those that rank high, and any clear facts or changes."""
+    probes = calibration.message_probes[:, :-1]
+    needs = np.maximum(calibration.probe_turn(encoding.vector), 0)
+    need = WEIGHTS.needed_kind * needs @ probes[TOLD_KINDS]
+    similarity = WEIGHTS.statement_cosine / (1 - encoding.chance.usual) * np.asarray(encoding.vector)
+    return np.array([probes[LASTING] + need + similarity, probes[LASTING] + probes[CHANGE]], np.float32)
+
+
+def _seems_statement(history: History, place: int) -> bool:
+    table, probes = history.table, history.probes
+    if place not in probes.values:
+        return False
+
+    is_lasting = probes.values[place][LASTING] >= WEIGHTS.least_lasting
+    if place not in probes.in_first_person:
+        return bool(is_lasting and table.length[place] <= UNCUT_CHARACTERS)
+    # No examples cover all facts, so a plain sentence about oneself always counts, though it may rank last.
+    return bool(is_lasting or (table.length[place] <= WEIGHTS.short_reply_bytes and not table.asks[place]))
+
+
+class StatementRanking:
+    """One turn's choice among some statements. A statement's *number* is its index in `places`."""
+
+    def __init__(self, history: History, places: Places, turn: Matrix, cosines: Scores, count: int) -> None:
+        self._history = history
+        self._table = history.table
+        self._places = places
+        self._count = count
+        self._is_left = np.ones(len(places), bool)
+        self._shown: dict[int, list[MessageRow]] = {}
+
+        values = np.array([history.probes.values[place] for place in places.tolist()])
+        self._in_first_person = np.array([place in history.probes.in_first_person for place in places.tolist()])
+        self._change = values[:, CHANGE]
+        self._kinds = np.maximum(values[:, TOLD_KINDS], 0)
+        self._main_kinds = self._kinds.argmax(axis=1)
+
+        need = (self._kinds * np.maximum(turn, 0)).sum(axis=1)
+        self._scores = values[:, LASTING] + WEIGHTS.needed_kind * need + WEIGHTS.statement_cosine * cosines[places]
+        self._choose()
+
+    def list_likely_places(self) -> list[int]:
+        """Return the positions of the messages that `collect` will probably read."""
+        numbers = [*self._ranked[: self._count * 3 // 2], *chain(*self._groups)]
+        return self._history.add_questions(self._places[numbers].tolist())
+
+    async def collect(self) -> list[RankedMessage]:
+        """Return the best statements that may be shown, each after the later ones that may change it."""
+        for attempt in range(_ROUNDS):
+            if attempt:
+                self._choose()
+            # Reading ahead keeps the rounds few if many are left out.
+            ranked = self._ranked[: self._count << max(attempt - 1, 0)]
+            await self._read(list(dict.fromkeys(chain(ranked, *self._groups))))
+            if self._is_left[list(chain(*self._groups))].all():
+                break
+
+        hits: dict[str, RankedMessage] = {}
+        for rank, group in enumerate(self._groups):
+            later_ids: tuple[str, ...] = ()
+            for number in group:
+                rows = self._shown[number] if self._is_left[number] else []
+                for row in rows:
+                    hits.setdefault(row["id"], RankedMessage(row, -rank, source="statement", only_with=later_ids))
+                later_ids += tuple(row["id"] for row in rows)
+        return list(hits.values())
+
+    def _choose(self) -> None:
+        """Rank the statements that are left, and group each of the best with the later ones that may change it."""
+        self._ranked = self._rank()
+        self._groups = [[*self._find_later(number), number] for number in self._ranked[: self._count]]
+
+    def _rank(self) -> list[int]:
+        """Return the numbers of the best statements. Of equal texts, only the newest counts."""
+        numbers = np.flatnonzero(self._is_left)
+        numbers = numbers[choose_among_copies(self._table.text_number[self._places[numbers]], numbers)]
+        return list(numbers[select_top(self._scores[numbers], len(numbers))].tolist())
+
+    def _find_later(self, number: int) -> list[int]:
+        """Return the later statement that most clearly changes this one, and the newest that may. Newest first."""
+        later = slice(number + 1, None)
+        shared_kind = np.minimum(self._kinds[later], self._kinds[number]).max(axis=1) * self._is_left[later]
+        shared_kind *= self._main_kinds[later] == self._main_kinds[number]
+        changes = shared_kind * self._change[later]
+        clearest = changes.max(initial=WEIGHTS.least_change)
+
+        # "I live in Rome" has no word of change, but is surely of the same kind as an earlier home.
+        may_change = (shared_kind >= WEIGHTS.sure_kind) & self._in_first_person[later]
+        may_change |= changes >= max(clearest * WEIGHTS.rival_change, WEIGHTS.least_change)
+        offsets = {*np.flatnonzero(may_change)[-1:].tolist(), *np.flatnonzero(changes == clearest)[-1:].tolist()}
+        return [number + 1 + offset for offset in sorted(offsets, reverse=True)]
+
+    async def _read(self, numbers: list[int]) -> None:
+        """Read the rows of statements, and leave out those that may not be shown."""
+        history = self._history
+        places = {number: int(self._places[number]) for number in numbers if number not in self._shown}
+        rows = await history.reader.read(history.add_questions(list(places.values())))
+        secrets = await history.find_secrets(list(places.values()))
+
+        texts = self._table.text_number[self._places]
+        for number, place in places.items():
+            row = rows[place]
+            if row is None or not self._is_left[number]:
+                self._is_left[number] = False
+            elif place in secrets or not (part := cut_statement(row["content"])):
+                self._is_left &= texts != texts[number]  # Each copy would cost another round of reading.
+            elif (entries := history.logs.find_entries(self._table, place, row["content"])) is not None:
+                self._is_left &= ~entries[self._places]
+                self._is_left[number] = False
+            else:
+                self._shown[number] = self._add_question(number, {**row, "content": part}, rows)
+                self._is_left[number] = bool(self._shown[number])
+
+    def _add_question(self, number: int, statement: MessageRow, rows: Rows) -> list[MessageRow]:
+        """Return a statement after its question if it needs that; nothing if that question may not be shown."""
+        previous = self._history.find_question(self._places[number])
+        if self._in_first_person[number] or previous == NONE or not self._table.asks[previous]:
+            return [statement]
+
+        question = rows[previous]
+        asked = cut_question(question["content"]) if question else ""  # "In Porto." alone may be about anybody.
+        return [{**question, "content": asked}, statement] if question and asked else []

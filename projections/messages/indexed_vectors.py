@@ -1,0 +1,188 @@
+"""Keep the vectors of messages in the vector index, and fetch only the cosines that can decide a ranking.
+
+These are the cosines of the nearest messages, of the best by words, and of the neighbours of both. A sample represents
+all other messages, because the ranking measures a cosine in standard deviations over the owner's messages. So no reader
+holds a vector in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.domain.ports.storage import Point, Scope, Span, Vectors
+from mnemolog.projections.messages.table import NONE, Mask, MessageTable, Places, select_top
+from mnemolog.projections.messages.vectors import NOT_COMPARED, Cosines, VectorQuery
+
+_ALL_UP_TO_MESSAGES = 400
+"""A history up to this size is compared in full, since selecting candidates would fetch as many cosines."""
+_NEAREST_MESSAGES = 128
+_MOST_NEAREST_MESSAGES = 2_048
+_BEST_BY_WORDS = 96
+_NEWEST_MESSAGES = 16
+_WITH_NEIGHBOURS = 24
+_SAMPLE_MESSAGES = 64
+_MOST_NAMED_MESSAGES = 5_000
+"""The most message ids sent to the index in a search that is limited to a conversation or a period. The newest win."""
+_FIRST_PAGE_MESSAGES = 64
+_PAGE_MESSAGES = 2_000
+_PLACE_BYTES = 80
+
+
+class IndexedVectors:
+    """Implements `MessageVectors`. The `Indexer` of the same index removes the vectors of erased messages."""
+
+    def __init__(self, index: Vectors) -> None:
+        self._index = index
+
+    async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
+        """Return the ids in `identifiers` whose messages have vectors."""
+        del partition, tenant  # An id is unique in a deployment.
+        return set(await self._index.find_stored(identifiers))
+
+    async def add(self, partition: int, points: Sequence[Point]) -> None:
+        """Store vectors, unless their messages were removed from the index meanwhile."""
+        await self._index.apply(partition, points, (), None)
+
+    def open_table(self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]) -> _Points:
+        """Return the vectors of an owner's table."""
+        del partition, spans
+        return _Points(self._index, scope, table)
+
+
+class _Points:
+    """Implements `TableVectors` with requests to the index."""
+
+    def __init__(self, index: Vectors, scope: Scope, table: MessageTable) -> None:
+        self._index = index
+        self._scope = scope
+        self._table = table
+        self._places: dict[str, int] = {}
+
+    @property
+    def size(self) -> int:
+        return _PLACE_BYTES * len(self._places)
+
+    async def has_any(self) -> bool:
+        await self.find_embedded()
+        return bool(self._table.embedded.any())
+
+    async def find_embedded(self) -> None:
+        """Mark the messages that have vectors, newest first, until the owner's point count decides all the others."""
+        embedded = self._table.embedded
+        unmarked = np.flatnonzero(~embedded)[::-1]
+        page_size = _FIRST_PAGE_MESSAGES
+        while len(unmarked):
+            stored = await self._index.find_stored(self._list_ids(unmarked[:page_size]))
+            embedded[self._find_places(stored)] = True
+            unmarked = unmarked[page_size:]
+            if not len(unmarked):
+                return
+
+            unexplained = await self._index.count_messages(self._scope) - np.count_nonzero(embedded)
+            if unexplained >= len(unmarked):
+                embedded[unmarked] = True
+            if not 0 < unexplained < len(unmarked):
+                return
+            page_size = _PAGE_MESSAGES
+
+    async def compare(self, query: VectorQuery) -> Cosines:
+        """Fetch the query's cosines: for all embedded messages in a small table, else for candidates and a sample.
+
+        The sample's mean and variance stand in for the messages that are not compared.
+        """
+        table = self._table
+        vectors = query.list_vectors()
+        places = sample = np.flatnonzero(table.embedded)
+        if len(places) > _ALL_UP_TO_MESSAGES:
+            nearest = await self._find_nearest(vectors[0])
+            sample = np.setdiff1d(np.random.default_rng(0).choice(places, _SAMPLE_MESSAGES, replace=False), nearest)
+            places = np.union1d(sample, await self._choose_candidates(query, nearest))
+
+        ids = self._list_ids(places)
+        answers = await asyncio.gather(
+            *(self._index.compare_messages(self._scope, vector, len(ids), ids) for vector in vectors)
+        )
+        cosines = np.full((len(vectors), len(table)), np.nan)
+        for row, answer in zip(cosines, answers, strict=True):
+            row[self._find_places(answer)] = list(answer.values())
+
+        compared = ~np.isnan(cosines).any(axis=0)
+        if not compared[places].all():  # The index has lost points, so no mark can be trusted.
+            table.embedded[:] = compared
+
+        sample = sample[compared[sample]]
+        sample_cosines = cosines[:, sample] if len(sample) else np.zeros((1, 1))
+        hidden_share = float(np.mean(~compared[table.embedded])) if compared.any() else 0.0
+        return Cosines(
+            np.where(compared, cosines[0], sample_cosines[0].mean()),
+            np.where(compared, cosines[-1], NOT_COMPARED),
+            hidden_variance=float(sample_cosines[0].var()) * hidden_share,
+            hidden_mean=float(sample_cosines[-1].mean()),
+        )
+
+    async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
+        ids = self._list_ids(places)
+        lengths = np.linalg.norm(directions, axis=1).clip(min=np.finfo(np.float32).tiny)
+        units = (directions / lengths[:, None]).tolist()
+        answers = await asyncio.gather(
+            *(self._index.compare_messages(self._scope, unit, len(ids), ids) for unit in units)
+        )
+        cosines = [[answer.get(identifier, np.nan) for answer in answers] for identifier in ids]
+        products: NDArray[np.float32] = np.array(cosines, np.float32) * lengths
+        return products
+
+    async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
+        async def find(direction: Sequence[float]) -> Places:
+            top = 3 * count  # The index does not know who has said what.
+            while True:
+                answer = await self._index.compare_messages(self._scope, direction, top)
+                best = np.array(self._find_places(answer), np.intp)
+                best = best[np.isin(best, places)]
+                if len(best) >= count or len(answer) < top or top >= _MOST_NEAREST_MESSAGES:
+                    return best[:count]
+                top *= 4
+
+        return np.concatenate(await asyncio.gather(*map(find, directions.tolist())))
+
+    async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
+        tokens = await self._index.read_tokens(self._list_ids(places))
+        return dict(zip(self._find_places(tokens), tokens.values(), strict=True))
+
+    async def _choose_candidates(self, query: VectorQuery, nearest: Places) -> Places:
+        """Return the embedded messages that may rank high, and the neighbours that may raise their scores."""
+        table = self._table
+        by_words = select_top(np.where(query.wanted & (query.words > 0), query.words, -np.inf), _BEST_BY_WORDS)
+        newest = select_top(np.where(query.wanted & ~table.by_assistant, table.time, -np.inf), _NEWEST_MESSAGES)
+        rankings = [nearest, by_words, newest]
+        # The overall nearest messages may include none of a small selection, so search that selection, too.
+        parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
+        rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
+        neighbours = [table.neighbours[:, ranking[:_WITH_NEIGHBOURS]].ravel() for ranking in rankings]
+        places = np.unique(np.concatenate([*rankings, *neighbours]))
+        candidates: Places = places[(places != NONE) & table.embedded[places]]
+        return candidates
+
+    async def _find_nearest(self, vector: Sequence[float], mask: Mask | None = None) -> Places:
+        """Return the nearest messages, best first."""
+        ids = None if mask is None else self._list_ids(np.flatnonzero(mask)[-_MOST_NAMED_MESSAGES:])
+        top = _NEAREST_MESSAGES
+        while True:
+            answer = await self._index.compare_messages(self._scope, vector, top, ids)
+            places = np.array(self._find_places(answer), np.intp)
+            text_count = len(set(self._table.text_number[places].tolist()))
+            if len(answer) < top or 2 * text_count >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
+                return places
+            top *= 4  # Copies of a repeated request have crowded out the other messages.
+
+    def _find_places(self, identifiers: Collection[str]) -> list[int]:
+        """Return the table positions of these ids, skipping unknown ones. The index may be ahead or behind."""
+        known_count = len(self._places)
+        self._places.update(zip(self._table.ids[known_count:], range(known_count, len(self._table)), strict=True))
+        return [self._places[identifier] for identifier in identifiers if identifier in self._places]
+
+    def _list_ids(self, places: Places | Sequence[int]) -> list[str]:
+        return [self._table.ids[place] for place in places]
