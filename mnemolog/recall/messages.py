@@ -1,4 +1,4 @@
-"""Search the messages of one owner.
+"""Search the messages of one owner: plan, rank, and collect the lines of each source.
 
 1. A search waits briefly for the vectors of a few new messages. It never waits for a history to be embedded, and it
    survives a failure of the model or the index: messages without a vector are found by their words, and counted.
@@ -8,13 +8,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from copy import copy
-from itertools import chain, islice
+from typing import NamedTuple
 
 import numpy as np
 
@@ -24,35 +22,42 @@ from mnemolog.domain.ports.storage import Scope, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
-from mnemolog.projections.messages.table import Mask, MessageTable
-from mnemolog.projections.messages.vectors import MessageVectors, TableVectors
+from mnemolog.projections.messages.table import MessageTable
+from mnemolog.projections.messages.vectors import MessageVectors
 from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.vectors.message_indexer import AWAITED_MESSAGES, MessageIndexing
 from mnemolog.projections.words.long_texts import process_text
 from mnemolog.recall.calibration.calibrator import Calibrator
 from mnemolog.recall.calibration.fitting import Calibration
 from mnemolog.recall.history.index import MessageIndex
-from mnemolog.recall.history.reader import HitReader, Rows
+from mnemolog.recall.history.reader import HitReader
 from mnemolog.recall.history.recent_queries import RecentQueries
 from mnemolog.recall.history.secrets import rate_secrecy
 from mnemolog.recall.history.snapshot import History
-from mnemolog.recall.planning.prepared_query import prepare_query
+from mnemolog.recall.history.visibility import Visibility, find_visible
+from mnemolog.recall.planning.plan import Kind, Plan, make_plan
 from mnemolog.recall.planning.thread import choose_inherited
-from mnemolog.recall.planning.topic import Topic, read_topic
+from mnemolog.recall.ranking.phases import Ranking, rank_by_words, rank_with_vectors
 from mnemolog.recall.ranking.repeats import RepeatFinder
-from mnemolog.recall.ranking.scoring import MessageRanking
-from mnemolog.recall.ranking.stray_secrets import drop_stray_secrets
 from mnemolog.recall.ranking.subject import add_chance
-from mnemolog.recall.sources.overview import collect_overview, list_own_messages
-from mnemolog.recall.sources.plans import add_plans, list_plan_candidates
+from mnemolog.recall.sources.matches import collect_matches
+from mnemolog.recall.sources.overview import collect_overview
+from mnemolog.recall.sources.plans import add_plans
 from mnemolog.recall.sources.recent import collect_recent
-from mnemolog.recall.sources.statements import StatementRanking, find_statements
+from mnemolog.recall.sources.statements import StatementRanking, rank_statements
 from mnemolog.recall.weights import WEIGHTS
 
 WaitForModel = Callable[[], Awaitable[object]]
 
-_MOST_ROWS = 2_000
 _INDEXING_WAIT_SECONDS = 2.0
+
+
+class _Ranked(NamedTuple):
+    """What a search works out while the table is locked. `by_words_only` counts the messages without vectors."""
+
+    matches: Ranking | None
+    statements: StatementRanking | None
+    by_words_only: int
 
 
 class MessageSearch:
@@ -97,85 +102,35 @@ class MessageSearch:
         texts_left = await self._calibrator.wait(_INDEXING_WAIT_SECONDS)  # Or a slow model would seem to be stuck.
         return IndexProgress(progress.total + texts_left, texts_left)
 
-    async def read_question(
-        self, partition: int, scope: Scope, question: MessageQuestion
-    ) -> tuple[Topic, RecentQueries]:
-        """Return a question's topic among an owner's messages, and the owner's recent queries. This needs no model."""
+    async def plan(self, partition: int, scope: Scope, question: MessageQuestion) -> tuple[Plan, RecentQueries]:
+        """Return the plan for a question, and the owner's recent queries. This needs no model."""
         async with self._use_index(partition, scope) as index, index.open_table() as table:
-            return read_topic(question, table), index.queries
+            return make_plan(question, table), index.queries
 
-    async def find(  # noqa: PLR0915 -- one step for each source
-        self, partition: int, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
-    ) -> MessageAnswer:
-        """Return the best messages for a question. Raises Unavailable if the view cannot be read."""
+    async def find(self, partition: int, scope: Scope, plan: Plan, query: LazyEncoding) -> MessageAnswer:
+        """Return the messages for a plan. Raises Unavailable if the view cannot be read."""
+        question = plan.question
         async with self._use_index(partition, scope) as index:
             encoding = calibration = None
             with suppress(Unavailable, TimeoutError):
                 encoding = await self._encode_query(index, question, query)
-            if encoding and (question.for_prompt or topic.periods):
+            if encoding and plan.judges_relevance:
                 calibration = await self._load_calibration(encoding)
                 encoding = add_chance(self._calibrator.model, calibration, query.text, encoding)
 
-            async with index.open_table(refresh=False) as table:  # `read_question` has refreshed it.
-                showable = table.select(question)
-                selected_count = int(np.count_nonzero(showable))
-                if not selected_count:
+            async with index.open_table(refresh=False) as table:  # Planning has refreshed it.
+                if not table.select(question).any():
                     return MessageAnswer([])
 
-                ranking = None
-                unembedded_count = selected_count
-                if encoding is not None:
-                    with suppress(Unavailable):
-                        await index.vectors.find_embedded()
-                        if not question.is_greeting:
-                            ranking = await _rank_with_vectors(index.vectors, table, question, topic, encoding)
-                        unembedded_count = _count_missing(table, question)
-                if not question.is_greeting:
-                    ranking = ranking or MessageRanking(table, prepare_query(table, question, topic, None))
-
-                if not question.turns:  # The first search of a context asks for all of them.
+                reader = HitReader(self._store, partition, index, table, question.where)
+                history = History(index, table, reader, calibration)
+                visible = find_visible(table, question, await index.withdrawals.list_places())
+                ranked = await _rank(history, visible, plan, encoding)
+                if not plan.is_inherited:  # The first search of a context asks for all of them.
                     with suppress(Unavailable):  # The next search retries.
                         await index.request_vectors()
 
-                reader = HitReader(self._store, partition, index, table, question.where)
-                hidden = await index.withdrawals.list_places() + _list_failing(table, question)
-
-                showable[hidden] = False
-                repeats = RepeatFinder(copy(table), showable, topic.periods)  # Growing replaces the table's arrays.
-
-                known = _list_known(table, question)  # These still count as repeats, or each look-up would find fewer.
-                hidden += known
-                showable = showable & ~table.find_copies(question.text)
-                showable[known] = False
-                own_messages = list_own_messages(table, showable) if topic.is_overview else []
-                plan_places = list_plan_candidates(table, showable, topic.plan_days, question)
-                history = History(index, table, reader, calibration)
-                statements = await _rank_statements(
-                    history, ranking, showable, question, topic=topic, encoding=encoding
-                )
-
-        if statements:
-            reader.expect(statements.list_likely_places())
-        if topic.is_overview:
-            hits = await collect_overview(own_messages, question.limit, reader.read)
-        elif ranking is None:
-            hits = []
-        else:
-            hits = await _collect_hits(ranking, question.limit, hidden, reader.read)
-            hits = await drop_stray_secrets(hits, ranking, history)
-        if question.turns:
-            hits = choose_inherited(hits)
-        if question.for_prompt:
-            hits = await repeats.add_repeats(hits, reader.places, reader.read)
-        if plan_places:
-            rows = await reader.read(plan_places)
-            candidates = [row for place in plan_places if (row := rows[place])]
-            hits = await asyncio.to_thread(add_plans, hits, candidates, topic.plan_days, question)
-        if statements:
-            hits = [*hits, *await statements.collect()]
-        if question.recent_tokens and calibration and not (topic.selects or topic.is_overview):
-            hits = [*hits, *await collect_recent(history, showable, question, hits)]
-        return MessageAnswer(hits, unembedded_count)
+            return MessageAnswer(await _collect(history, visible, plan, ranked), ranked.by_words_only)
 
     async def find_secrets(self, partition: int, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
         """Return which messages give a secret. Only a user's is sure: an answer may just speak of passwords."""
@@ -258,91 +213,50 @@ class MessageSearch:
             waits += 1
 
 
-def _list_failing(table: MessageTable, question: MessageQuestion) -> list[int]:
-    """Return the positions of the messages that surely fail the question's condition."""
-    if question.where is None:
-        return []
-    return list(np.flatnonzero(table.find_failing(question.where)).tolist())
+async def _rank(history: History, visible: Visibility, plan: Plan, encoding: Encoding | None) -> _Ranked:
+    """Rank the open table by words and meaning; by words alone if the model or the index is away."""
+    if encoding is not None:
+        with suppress(Unavailable):
+            return await _rank_by_meaning(history, visible, plan, encoding)
+
+    matches = rank_by_words(history.table, plan) if "matches" in plan.sources else None
+    return _Ranked(matches, None, int(np.count_nonzero(history.table.select(plan.question))))
 
 
-def _list_known(table: MessageTable, question: MessageQuestion) -> list[int]:
-    """Return the positions of the messages that the caller has."""
-    if not question.known_ids:
-        return []
-    return [place for place, identifier in enumerate(table.ids) if identifier in question.known_ids]
+async def _rank_by_meaning(history: History, visible: Visibility, plan: Plan, encoding: Encoding) -> _Ranked:
+    await history.vectors.find_embedded()
+    matches = statements = None
+    if "matches" in plan.sources:
+        matches = await rank_with_vectors(history.table, history.vectors, plan, encoding)
+    if "statements" in plan.sources:
+        cosines = matches.cosines if matches else None
+        statements = await rank_statements(history, visible.offerable, encoding, cosines, plan.question.statements)
+    return _Ranked(matches, statements, _count_missing(history.table, plan.question))
 
 
-async def _rank_statements(
-    history: History,
-    ranking: MessageRanking | None,
-    among: Mask,
-    question: MessageQuestion,
-    *,
-    topic: Topic,
-    encoding: Encoding | None,
-) -> StatementRanking | None:
-    """Rank the statements of an open table. Return None if the question gets none, or the index is away."""
-    calibration = history.calibration
-    if not (question.statements and calibration and encoding) or (ranking and not ranking.cosines):
-        return None
+async def _collect(history: History, visible: Visibility, plan: Plan, ranked: _Ranked) -> list[RankedMessage]:
+    """Read the lines of each of the plan's sources. The table is no longer locked."""
+    # What the query asks for.
+    hits = []
+    if ranked.matches:
+        hits = await collect_matches(history, ranked.matches, visible.new)
+    elif "overview" in plan.sources:
+        hits = await collect_overview(history, visible.offerable, plan.question.limit)
 
-    turn = calibration.probe_turn(encoding.vector)
-    count = question.statements
-    if topic.selects or topic.is_overview or topic.wants_answer or encoding.readable < WEIGHTS.readable:
-        return None
-    try:
-        found = await find_statements(history, among, calibration, encoding)
-    except Unavailable:
-        return None
+    if plan.is_inherited:
+        hits = choose_inherited(hits)
+    if plan.kind is not Kind.SEARCH:
+        repeats = RepeatFinder(history.table, visible.showable, plan.topic.periods)
+        hits = await repeats.add_repeats(hits, history.reader.places, history.reader.read)
+    if "plans" in plan.sources:
+        hits = await add_plans(history, visible.offerable, plan, hits)
 
-    cosines = ranking.cosines.weighted if ranking and ranking.cosines else np.zeros(len(among))
-    return StatementRanking(history, found, turn, cosines / (1 - encoding.chance.usual), count) if len(found) else None
-
-
-async def _rank_with_vectors(
-    vectors: TableVectors, table: MessageTable, question: MessageQuestion, topic: Topic, encoding: Encoding
-) -> MessageRanking:
-    """Rank an open table by words and meaning. Raises Unavailable."""
-    query = prepare_query(table, question, topic, encoding)
-    ranking = MessageRanking(table, query, await vectors.compare(query) if query.weighted else None)
-    if places := [place for place in ranking.needs_tokens() if table.embedded[place]]:
-        ranking.rescore(await vectors.read_tokens(places))
-    return ranking
-
-
-async def _collect_hits(
-    ranking: MessageRanking, limit: int, hidden: list[int], read_rows: Callable[[Sequence[int]], Awaitable[Rows]]
-) -> list[RankedMessage]:
-    """Return the best messages that may be shown. A short reply follows its question, with the same score.
-
-    The `hidden` messages are excluded from the start. For any other message, only its row tells whether it may be
-    shown. If a message may not, the selection is repeated without it, so that it does not represent its copies, bring
-    in its reply, or let weaker messages in.
-    """
-    rows: Rows = {}
-    count = limit
-    while True:
-        excluded = [place for place, row in rows.items() if row is None]
-        choice = ranking.choose(count, hidden + excluded)
-        hit_scores = {
-            place: score
-            for best, score in islice(choice.scores.items(), min(limit, choice.most))
-            for place in (best, *choice.attached.get(best, ()))
-        }
-
-        places = deciding = [*hit_scores, *choice.strongest[:1]]
-        if excluded:  # Reading ahead keeps the rounds few if most messages are excluded.
-            copies = islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
-            places = [*choice.scores, *chain(*choice.attached.values()), *choice.strongest, *copies]
-            count = min(4 * count, _MOST_ROWS)
-
-        rows |= await read_rows([place for place in dict.fromkeys(places) if place not in rows])
-        if all(rows[place] for place in deciding):
-            return [
-                RankedMessage(row, score, whole=place in choice.whole)
-                for place, score in hit_scores.items()
-                if (row := rows[place])
-            ]
+    # What comes unasked. Without a calibration, no probe could keep secrets out of it.
+    if ranked.statements:
+        hits += await ranked.statements.collect()
+    if "recent" in plan.sources and history.calibration:
+        hits += await collect_recent(history, visible.offerable, plan.question, hits)
+    return hits
 
 
 def _count_missing(table: MessageTable, question: MessageQuestion) -> int:

@@ -1,4 +1,4 @@
-"""The port `Search`: memories (`memory_search`) and messages (`recall`), with one model for their queries."""
+"""The port `Search`: `memories` and `messages`, with one model for their queries."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from mnemolog.domain.ports.search import (
     MessageAnswer,
     MessageQuestion,
     PastMoment,
-    Period,
     SearchAnswer,
     SearchQuestion,
     Secrets,
@@ -40,14 +39,12 @@ from mnemolog.recall.language.passages import keep_ends
 from mnemolog.recall.memories.handbook import prefer_steps
 from mnemolog.recall.memories.search import HybridSearch
 from mnemolog.recall.messages import MessageSearch
+from mnemolog.recall.planning.memory_questions import ask_for_memories, ask_for_shared
 from mnemolog.recall.planning.small_talk import add_small_talk_level
 from mnemolog.recall.planning.topic import Topic, read_topic
 
-_ALL_TIMES = Period(-(1 << 62), 1 << 62)
 _EMBEDDED_QUERY_CHARACTERS = 1_000
 """The most characters of a message query that are embedded. Such a query is often a whole message."""
-_SHARED_HITS = 12
-"""More than a context takes, because some may be pinned or excluded, and a page's steps rank behind its paragraphs."""
 
 
 class ScopedSearch:
@@ -111,10 +108,10 @@ class ScopedSearch:
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
         partition = self._find_partition(scope)
-        topic, recent = await self._messages.read_question(partition, scope, question)
+        plan, recent = await self._messages.plan(partition, scope, question)
         query = self._encode_once(question.text, recent)
         with share_wait_budget():
-            return await self._messages.find(partition, scope, question, topic, query)
+            return await self._messages.find(partition, scope, plan, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
@@ -132,25 +129,25 @@ class ScopedSearch:
             topic = read_topic(question, MessageTable())
             return await self._find_memories(scope, question, topic, query), MessageAnswer([])
 
-        topic, recent = await self._messages.read_question(partition, scope, question)
+        plan, recent = await self._messages.plan(partition, scope, question)
         if len(question.turns) > 1 and self._queries.may_have_tokens:
             query = self._add_level(self._encode_thread(question, recent))
         else:
-            query = self._add_level(self._encode_once(topic.subject or question.text, recent))
-        messages = self._messages.find(partition, scope, question, topic, query)
+            query = self._add_level(self._encode_once(plan.topic.subject or question.text, recent))
+        messages = self._messages.find(partition, scope, plan, query)
         if "memories" not in question.include:
             return SearchAnswer([]), await messages
-        return await asyncio.gather(self._find_memories(scope, question, topic, query), messages)
+        return await asyncio.gather(self._find_memories(scope, question, plan.topic, query), messages)
 
     async def _find_memories(
         self, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
     ) -> SearchAnswer:
         """Return the owner's best memories for a context, and then the shared ones that match."""
-        own = self._memories.find(self._find_partition(scope), scope, _ask_for_memories(question, topic), query)
+        own = self._memories.find(self._find_partition(scope), scope, ask_for_memories(question, topic), query)
         if not question.with_shared or topic.is_overview:  # An overview is only about the person.
             return await own
 
-        shared = self._find_shared(scope._replace(invoker=SHARED), _ask_for_shared(question, topic), query)
+        shared = self._find_shared(scope._replace(invoker=SHARED), ask_for_shared(question, topic), query)
         answers = await asyncio.gather(own, shared)
         return SearchAnswer([hit for hits, _ in answers for hit in hits], sum(waiting for _, waiting in answers))
 
@@ -227,33 +224,3 @@ class ScopedSearch:
             return add_small_talk_level(self._embedder.model, embedded_text, encoding)
 
         return LazyEncoding(encode_with_level, query.text, self._wait)
-
-
-def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
-    """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
-    since = _ALL_TIMES.start if question.since is None else question.since
-    until = _ALL_TIMES.end if question.until is None else question.until
-    threshold = None if topic.selects else question.threshold or None
-
-    return SearchQuestion(
-        question.text,
-        where=question.where,
-        threshold=threshold,
-        limit=question.limit,
-        periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
-        named_periods=topic.periods if topic.selects else None,
-        named_days=topic.days if topic.selects else (),
-        newest_first=topic.is_overview or question.is_greeting,
-        for_prompt=True,
-    )
-
-
-def _ask_for_shared(question: MessageQuestion, topic: Topic) -> SearchQuestion:
-    """Return the search for shared memories. They must match, and one import must not delay everybody's turns."""
-    return replace(
-        _ask_for_memories(question, topic),
-        threshold=question.threshold or None,
-        must_match=question.threshold is None,
-        limit=_SHARED_HITS,
-        waits=False,
-    )

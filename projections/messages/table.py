@@ -53,6 +53,7 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
     speeches = [speech for _, speech in spoken]
     texts = [label_text(row, speech) for row, speech in spoken]
 
+    # The order of the fields is part of a stored block's bytes.
     groups: dict[str, int] = {}
     names: dict[str, int] = {}
     columns = {
@@ -60,18 +61,32 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
         "speaker": np.array([_assign_number(names, row.get("name", "")) for row in rows], np.int32),
         "number": np.array([row["number"] for row in rows], np.int64),
         "time": np.array([row.get("said", row["created"]) for row in rows], np.int64),
+        **_make_text_columns(speeches, texts),
+        **_make_turn_columns(rows, speeches),
+    }
+
+    lists = {"ids": [row["id"] for row in rows], "groups": list(groups), "names": list(names)}
+    return {**columns, **lists, **_make_metadata_columns(rows), "last_numbers": last_numbers}, texts
+
+
+def _make_text_columns(speeches: Sequence[str], labelled_texts: Sequence[str]) -> Fields:
+    """Return each text's length, and the hashes that find its copies."""
+    return {
         "length": np.array([len(speech.encode()) for speech in speeches], np.int32),
         "hash": np.array([hash_text(speech) for speech in speeches], np.int64),
-        "folded_hash": np.array([hash_text(fold_text(text)) for text in texts], np.int64),
+        "folded_hash": np.array([hash_text(fold_text(text)) for text in labelled_texts], np.int64),
+    }
+
+
+def _make_turn_columns(rows: Sequence[Row], speeches: Sequence[str]) -> Fields:
+    """Return the turn that each message belongs to, and its part in that turn."""
+    return {
         "turn_hash": np.array([hash_text(row.get("question") or row["id"]) for row in rows], np.int64),
         "names_question": np.array(["question" in row for row in rows], bool),
         "is_step": np.array(["question" in row and is_step(row) for row in rows], bool),
         "by_assistant": np.array([row["role"] == "ASSISTANT" for row in rows], bool),
         "asks": np.array([has_question(speech) for speech in speeches], bool),
     }
-
-    lists = {"ids": [row["id"] for row in rows], "groups": list(groups), "names": list(names)}
-    return {**columns, **lists, **_make_metadata_columns(rows), "last_numbers": last_numbers}, texts
 
 
 def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
@@ -113,8 +128,8 @@ class MessageTable:
         self._append_columns(blocks)
 
     def __len__(self) -> int:
-        """Return the number of messages."""
-        return len(self.ids)
+        """Return the number of messages. A snapshot shares the growing list of ids, but has columns of its own."""
+        return len(self.time)
 
     @property
     def size(self) -> int:
@@ -141,7 +156,7 @@ class MessageTable:
             self._omitted_keys.update(block["omitted_keys"])
             conversations.append(_assign_numbers(self.conversations, block["groups"])[block["conversation"]])
             speakers.append(_assign_numbers(self.speakers, block["names"])[block["speaker"]])
-        if len(self) == start:
+        if len(self.ids) == start:
             return
 
         self.conversation = np.concatenate(conversations)

@@ -47,12 +47,19 @@ class VectorQuery(Protocol):
     """What an index needs of a query."""
 
     @property
-    def words(self) -> Scores: ...
+    def words(self) -> Scores:
+        """Each message's keyword score."""
+
     @property
-    def wanted(self) -> Mask: ...
+    def wanted(self) -> Mask:
+        """The messages that the query is about."""
+
     @property
-    def in_period(self) -> Mask: ...
-    def list_vectors(self) -> list[Sequence[float]]: ...
+    def in_period(self) -> Mask:
+        """The messages of the periods that the query names."""
+
+    def list_vectors(self) -> list[Sequence[float]]:
+        """Return the vector to rank by, and then the plain one if that is needed too."""
 
 
 class TableVectors(Protocol):

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Weights:
+    """The parameters of keyword scores, for memories and messages alike."""
+
     bm25_k1: float = 1.2
     bm25_b: float = 0.75
     rarity_power: float = 1.5

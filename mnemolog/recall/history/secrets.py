@@ -1,3 +1,5 @@
+"""Judge by a text's wording whether it gives a secret, or asks for one."""
+
 from __future__ import annotations
 
 import math

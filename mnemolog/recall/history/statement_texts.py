@@ -1,4 +1,4 @@
-"""Read a statement's text: which part is about its writer, whether it gives a secret, and whether it is a log entry."""
+"""Find the part of a message that is about its writer."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Search one owner's memories, present or past."""

@@ -1,7 +1,7 @@
 """Rank one owner's memories, present or past.
 
 1. Candidates are the best by meaning and the best by words, among the memories that the question is about
-   (`memory_filter`). So the number of rows read does not grow with the number of excluded memories.
+   (`filter`). So the number of rows read does not grow with the number of excluded memories.
 2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
    by meaning alone, `similarity` and `threshold` use the plain cosine.
 3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
@@ -25,7 +25,7 @@ from mnemolog.projections.words.owners import TextVersion, WordMatches
 from mnemolog.projections.words.scoring import TermIndex, select_best
 from mnemolog.projections.words.splitting import fold_text
 from mnemolog.recall.memories.filter import MemoryFilter, filter_memories
-from mnemolog.recall.planning.query import weigh_query
+from mnemolog.recall.planning.query import WeightedQuery, weigh_query
 from mnemolog.recall.weights import WEIGHTS
 
 _MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
@@ -48,6 +48,19 @@ class Candidate(NamedTuple):
     name: TextVersion
     score: float
     similarity: float | None
+
+
+class _Meaning(NamedTuple):
+    """How near some memories are to a query.
+
+    `scores` rank them, and `similarities` are the plain cosines that a caller sees. No other memory scores above
+    `farthest`, and if the index `is_exhausted`, none reaches the threshold.
+    """
+
+    scores: CosineByVersion
+    similarities: CosineByVersion
+    farthest: float
+    is_exhausted: bool
 
 
 class MemoryRanking:
@@ -166,35 +179,55 @@ class MemoryRanking:
         self, query: Encoding | None, count: int, among: Mask | None
     ) -> tuple[list[Candidate], float | None]:
         """Return the best candidates, and an upper bound for the other memories' scores, or None if there are none."""
-        words = self._words
-        threshold = self._question.threshold
-        places = select_best(words.scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
+        names, words_left = self._find_by_words(count, among)
+        if query is None:
+            return [Candidate(name, self._score_words(name), None) for name in names], words_left
+
+        meaning = await self._find_by_meaning(query, count, among, names)
+        share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
+        candidates = []
+        for name in dict.fromkeys([*meaning.scores, *names]):
+            score = self._score_words(name)
+            # If the search does not wait for the index, a memory without a vector is judged by its words alone.
+            if name in meaning.scores or self._question.waits:
+                score = share * meaning.scores.get(name, 0) + (1 - share) * score
+            candidates.append(Candidate(name, score, meaning.similarities.get(name)))
+
+        if meaning.is_exhausted and words_left is None:
+            return candidates, None
+        return candidates, share * meaning.farthest + (1 - share) * (words_left or 0.0)
+
+    def _find_by_words(self, count: int, among: Mask | None) -> tuple[list[TextVersion], float | None]:
+        """Return the best memories by words, and an upper bound for the others' scores; None if none matters."""
+        scores = self._words.scores
+        places = select_best(scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
         identical = [place for place in self._filter.identical if among is None or among[place]]
         names = self._list_names([*places, *identical[:count]])
-        no_more_words = len(places) < _WORD_CANDIDATES * count or threshold is not None
-        words_left = 0.0 if no_more_words else float(words.scores[places[-1]])
-        if query is None:
-            candidates = [Candidate(name, self._score_words(name), None) for name in names]
-            return candidates, None if no_more_words else words_left
-        vector = query.vector if threshold else weigh_query(query, words.texts).vector
-        nearest_cosines, exhausted = await self._find_near(vector, _MEANING_CANDIDATES * count, among)
-        names = list(dict.fromkeys([*nearest_cosines, *names]))
-        cosines = dict(nearest_cosines) if vector is query.vector else {}
-        compared = nearest_cosines if self._question.for_prompt else cosines
-        cosines |= await self._compare(query.vector, [name for name in names if name not in compared])
-        cosines = self._round_up_identical(cosines)
-        # Candidates found only by words use the plain cosine instead, which saves a third call to the index.
-        farthest = min(nearest_cosines.values(), default=1.0)
-        share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
-        meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
 
-        def score(name: TextVersion) -> float:
-            if name not in meaning and not self._question.waits:
-                return self._score_words(name)
-            return share * meaning.get(name, 0) + (1 - share) * self._score_words(name)
+        # With a threshold, the search by meaning finds every memory that can pass.
+        if len(places) < _WORD_CANDIDATES * count or self._question.threshold is not None:
+            return names, None
+        return names, float(scores[places[-1]])
 
-        candidates = [Candidate(name, score(name), cosines.get(name)) for name in names]
-        return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
+    async def _find_by_meaning(
+        self, query: Encoding, count: int, among: Mask | None, by_words: Sequence[TextVersion]
+    ) -> _Meaning:
+        """Find the nearest memories, and compare the query with those that only words have found."""
+        weighted = WeightedQuery(query.vector) if self._question.threshold else weigh_query(query, self._words.texts)
+        nearest, is_exhausted = await self._find_near(weighted.vector, _MEANING_CANDIDATES * count, among)
+
+        # The cosines of a weighted vector are no similarities. A prompt shows none, so it does not fetch them.
+        is_plain = weighted.tokens is None
+        similarities = dict(nearest) if is_plain else {}
+        uncompared = [name for name in by_words if name not in nearest]
+        if not is_plain and not self._question.for_prompt:
+            uncompared = [*nearest, *uncompared]
+        similarities = self._round_up_identical(similarities | await self._compare(query.vector, uncompared))
+
+        # Candidates found only by words are ranked by their plain cosine, which saves a third call to the index.
+        farthest = min(nearest.values(), default=1.0)
+        scores = {name: min(similarities[name], farthest) for name in by_words if name in similarities} | nearest
+        return _Meaning(scores, similarities, farthest, is_exhausted)
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
         """Return the candidates that reach the threshold and the least score, best first.

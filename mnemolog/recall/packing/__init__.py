@@ -1,0 +1,1 @@
+"""Fit lines into a budget of tokens. `sections` has their order."""

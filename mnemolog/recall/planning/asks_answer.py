@@ -1,3 +1,5 @@
+"""Recognise a turn that asks for an earlier answer, such as "Give me that query again"."""
+
 from __future__ import annotations
 
 import re

@@ -1,3 +1,5 @@
+"""Recognise a question that looks back and names no subject, such as "What do you know about me?"."""
+
 from __future__ import annotations
 
 import re

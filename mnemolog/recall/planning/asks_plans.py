@@ -1,3 +1,5 @@
+"""Recognise a question for the plans of a day, such as "Am I free on Friday?"."""
+
 from __future__ import annotations
 
 from datetime import date, timedelta

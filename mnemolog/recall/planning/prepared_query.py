@@ -8,43 +8,51 @@ from typing import NamedTuple
 import numpy as np
 
 from mnemolog.domain.ports.search import MessageQuestion
-from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.embedding.encoding import UNKNOWN_CHANCE, Chance, Encoding
 from mnemolog.projections.messages.table import Mask, MessageTable
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.terms import terms
 from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.planning.plan import Plan
 from mnemolog.recall.planning.query import WeightedQuery, weigh_query
 from mnemolog.recall.planning.topic import Topic, mark_periods
+from mnemolog.recall.weights import WEIGHTS
 
 
 class PreparedQuery(NamedTuple):
     """A question, and how it relates to each message of a table. Without an encoding, only words are used."""
 
-    question: MessageQuestion
-    topic: Topic
+    plan: Plan
     encoding: Encoding | None
     weighted: WeightedQuery | None
     words: Scores
     wanted: Mask
     in_period: Mask
 
+    @property
+    def readable(self) -> float:
+        """The share of the query that the model can read, which scales the weight of meaning."""
+        return max(self.encoding.readable, WEIGHTS.least_readable) if self.encoding else 0.0
+
+    @property
+    def chance(self) -> Chance:
+        """The cosines of unrelated texts, if the plan measures a match against them."""
+        return self.encoding.chance if self.encoding and self.plan.uses_chance else UNKNOWN_CHANCE
+
     def list_vectors(self) -> list[Sequence[float]]:
         """Return the weighted vector, for ranking. For a prompt or a period, the plain one follows, for relevance."""
         if self.encoding is None or self.weighted is None:
             return []
-        is_judged = self.question.for_prompt or bool(self.topic.periods)
-        needs_plain = is_judged and self.weighted.vector is not self.encoding.vector
+        needs_plain = self.plan.judges_relevance and self.weighted.vector is not self.encoding.vector
         return [self.weighted.vector, self.encoding.vector] if needs_plain else [self.weighted.vector]
 
 
-def prepare_query(
-    table: MessageTable, question: MessageQuestion, topic: Topic, encoding: Encoding | None
-) -> PreparedQuery:
+def prepare_query(table: MessageTable, plan: Plan, encoding: Encoding | None) -> PreparedQuery:
     """Score the words of a question, and mark the messages that it is about."""
     encoding = encoding if table.embedded.any() else None
+    question, topic = plan.question, plan.topic
     return PreparedQuery(
-        question,
-        topic,
+        plan,
         encoding,
         weighted=weigh_query(encoding, table.texts) if encoding else None,
         words=_score_words(table, question, topic),

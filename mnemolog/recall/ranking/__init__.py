@@ -1,0 +1,1 @@
+"""Rank messages: `phases` scores them, `gates` admits them, and `kinds` orders them."""

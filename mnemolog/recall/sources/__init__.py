@@ -1,0 +1,1 @@
+"""The sources of a context's messages, one in each module."""

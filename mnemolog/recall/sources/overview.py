@@ -5,7 +5,7 @@ No text is more similar to such a question than another, so it gets the person's
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Sequence
 from itertools import chain
 
 import numpy as np
@@ -15,6 +15,7 @@ from mnemolog.domain.ports.search import RankedMessage
 from mnemolog.projections.messages.table import Mask, MessageTable
 from mnemolog.projections.words.splitting import fold_text
 from mnemolog.recall.history.exchanges import find_exchanges
+from mnemolog.recall.history.snapshot import History
 from mnemolog.recall.language.wording import (
     is_small_talk,
 )
@@ -27,7 +28,7 @@ Unit = list[int]
 """The position of a message, or those of a question and its short replies."""
 
 
-def list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
+def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
     """Return the person's messages, newest first. Their questions say less about them, so these get fewer places."""
     places = np.flatnonzero(among & ~table.by_assistant)[::-1]
     places = places[np.argsort(-table.time[places], kind="stable")]
@@ -39,17 +40,16 @@ def list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
     return [units.get(place, [place]) for place in places.tolist()]
 
 
-async def collect_overview(
-    units: Sequence[Unit], limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Mapping[int, MessageRow | None]]]
-) -> list[RankedMessage]:
-    """Return the messages of the first `limit` units that may be shown, without copies and small talk."""
+async def collect_overview(history: History, among: Mask, limit: int) -> list[RankedMessage]:
+    """Return the user's newest `limit` messages or exchanges that may be shown, without copies and small talk."""
+    units = _list_own_messages(history.table, among)
     chosen: dict[tuple[str, ...], list[MessageRow]] = {}
     for start in range(0, len(units), 2 * limit):
         page = units[start : start + 2 * limit]
-        rows = await read_rows(list(dict.fromkeys(chain(*page))))
+        rows = await history.reader.read(list(dict.fromkeys(chain(*page))))
         for unit in page:
             shown = list(filter(None, (rows[place] for place in unit)))
-            if rows[unit[0]] and _is_telling(shown):
+            if rows[unit[0]] and _is_informative(shown):
                 chosen.setdefault(tuple(f"{row.get('name')} {fold_text(row['content'])}" for row in shown), shown)
         if len(chosen) >= limit:
             break
@@ -61,7 +61,7 @@ async def collect_overview(
     ]
 
 
-def _is_telling(rows: Sequence[MessageRow]) -> bool:
+def _is_informative(rows: Sequence[MessageRow]) -> bool:
     """Tell whether a unit says something about the person. "Yes" does, after "Are you vegan?"."""
     opening = rows[0]["content"]
     has_person = any(row["role"] != "ASSISTANT" for row in rows)

@@ -7,6 +7,7 @@ message's date depends on the time zone of the question.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Sequence
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from functools import cache
@@ -19,6 +20,7 @@ from mnemolog.domain.values.times import DAY, from_datetime
 from mnemolog.projections.messages.table import Mask, MessageTable
 from mnemolog.projections.words.splitting import has_question
 from mnemolog.projections.words.terms import Codes, terms
+from mnemolog.recall.history.snapshot import History
 from mnemolog.recall.language.day_names import name_day
 from mnemolog.recall.language.days import find_days
 from mnemolog.recall.language.lists import LANGUAGES
@@ -29,6 +31,7 @@ from mnemolog.recall.language.wording import (
     load_vocabulary,
     split_words,
 )
+from mnemolog.recall.planning.plan import Kind, Plan
 from mnemolog.recall.weights import WEIGHTS
 
 _NOTICE_DAYS = 14
@@ -87,10 +90,18 @@ def _is_farewell(sentence: str, rest: str) -> bool:
     return is_small_talk(sentence) or (is_greeting and is_small_talk(rest))
 
 
-def add_plans(
-    hits: Sequence[RankedMessage], candidates: Sequence[MessageRow], days: Collection[date], question: MessageQuestion
-) -> list[RankedMessage]:
+async def add_plans(history: History, among: Mask, plan: Plan, hits: list[RankedMessage]) -> list[RankedMessage]:
+    """Return the user's plans for the days that a query asks about, followed by the other hits."""
+    places = list_plan_candidates(history.table, among, plan.topic.plan_days, plan.question)
+    if not places:
+        return hits
+    rows = await history.reader.read(places)
+    return await asyncio.to_thread(_rank_plans, hits, [row for place in places if (row := rows[place])], plan)
+
+
+def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow], plan: Plan) -> list[RankedMessage]:
     """Return the candidates that are plans for the days, followed by the other hits, which they outrank."""
+    question, days = plan.question, plan.topic.plan_days
     zone = _get_zone(question)
     score = max((hit.score for hit in hits), default=0.0) + WEIGHTS.plan
 
@@ -99,14 +110,14 @@ def add_plans(
         said = (_EPOCH + timedelta(microseconds=row.get("said", row["created"]))).astimezone(zone).date()
         if sentence := find_plan(row["content"], said, days, by_assistant=row["role"] == "ASSISTANT"):
             # A context would cut a long text around the words of the question, which the plan does not have.
-            is_long = question.for_prompt and len(row["content"].encode()) > _PASSAGE_BYTES
+            is_long = plan.kind is not Kind.SEARCH and len(row["content"].encode()) > _PASSAGE_BYTES
             text = find_passage(row["content"], sentence, _PASSAGE_BYTES) if is_long else row["content"]
             plans[row["id"]] = RankedMessage({**row, "content": text}, score)
             if len(plans) == _MOST_PLANS:
                 break
 
     others = [hit for hit in hits if hit.message["id"] not in plans]
-    if question.for_prompt:
+    if plan.kind is not Kind.SEARCH:
         return [*plans.values(), *others]
 
     # In a search, a text that equals the query stays first.

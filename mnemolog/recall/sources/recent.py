@@ -15,7 +15,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from mnemolog.domain.ports.queries import MessageRow
-from mnemolog.domain.ports.search import MessageQuestion, RankedMessage
+from mnemolog.domain.ports.search import MessageQuestion, RankedMessage, Source
 from mnemolog.projections.messages.table import NONE, Mask, select_top
 from mnemolog.recall.history.snapshot import History
 from mnemolog.recall.language.passages import add_last_question
@@ -40,21 +40,30 @@ async def collect_recent(
     newest = select_top(np.where(among & ~table.is_step, table.time, -np.inf), question.limit).tolist()
     ending = _list_ending(history, newest, question)
     places = [place for place in newest if place in ending or (has_room and not table.by_assistant[place])]
-    shown = await _read_harmless(history, history.add_questions(places))
+    shown = await _read_harmless(history, [place for place in history.add_questions(places) if among[place]])
 
-    hits = []
+    hits: dict[str, RankedMessage] = {}
     for place in filter(shown.__contains__, places):
-        hit = RankedMessage(_shorten(shown[place]), table.time[place], source="ending" if place in ending else "recent")
-        asked = history.find_question(place)
-        if asked == NONE or not table.asks[asked]:
-            hits.append(hit)
-        elif asked in shown and among[asked]:
-            hits.append(hit._replace(only_with=() if place in history.probes.in_first_person else (table.ids[asked],)))
-            if asked not in ending:
-                hits.append(hit._replace(message=_keep_question(shown[asked])))
-        elif place in history.probes.in_first_person:  # "In Porto." alone may be about anybody.
-            hits.append(hit)
-    return hits
+        source: Source = "ending" if place in ending else "recent"
+        hit = RankedMessage(_shorten(shown[place]), int(table.time[place]), source=source)
+        for line in _add_question(history, place, hit, shown):
+            hits[line.message["id"]] = line
+    return list(hits.values())
+
+
+def _add_question(
+    history: History, place: int, hit: RankedMessage, shown: dict[int, MessageRow]
+) -> list[RankedMessage]:
+    """Return a hit with the question that it replies to, if any. "In Porto." alone may be about anybody."""
+    asked = history.find_question(place)
+    if asked == NONE or not history.table.asks[asked]:
+        return [hit]
+
+    is_clear_alone = place in history.probes.in_first_person
+    if asked not in shown:
+        return [hit] if is_clear_alone else []
+    reply = hit if is_clear_alone else hit._replace(only_with=(shown[asked]["id"],))
+    return [reply, hit._replace(message=_keep_question(shown[asked]))]
 
 
 def _may_have_room(found: Sequence[RankedMessage], budget: int) -> bool:

@@ -16,8 +16,10 @@ import numpy as np
 
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import RankedMessage
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.messages.table import NONE, Mask, Places, select_top
+from mnemolog.projections.messages.vectors import Cosines
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.recall.calibration.fitting import (
     CHANGE,
@@ -38,7 +40,27 @@ _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
 _ALL_UP_TO_MESSAGES = 250
 
 
-async def find_statements(history: History, among: Mask, calibration: Calibration, encoding: Encoding) -> Places:
+async def rank_statements(
+    history: History, among: Mask, encoding: Encoding, cosines: Cosines | None, count: int
+) -> StatementRanking | None:
+    """Rank the statements in the open table. Return None if there are none, or the index is away."""
+    calibration = history.calibration
+    if calibration is None or encoding.readable < WEIGHTS.readable:
+        return None
+    try:
+        places = await _find_statements(history, among, calibration, encoding)
+    except Unavailable:
+        return None
+    if not len(places):
+        return None
+
+    similarity = cosines.weighted / (1 - encoding.chance.usual) if cosines else np.zeros(len(among))
+    statements = StatementRanking(history, places, calibration.probe_turn(encoding.vector), similarity, count)
+    history.reader.expect(statements.list_likely_places())
+    return statements
+
+
+async def _find_statements(history: History, among: Mask, calibration: Calibration, encoding: Encoding) -> Places:
     """Return the messages of the open table that seem to be statements, oldest first. Raises Unavailable."""
     table, probes = history.table, history.probes
     places = np.flatnonzero(among & table.embedded & ~table.by_assistant)

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mnemolog import Memory
-from mnemolog.recall.packing.context import Candidates, ContextLine, pack_context
+from mnemolog.recall.packing.context import Candidates, pack_context
+from mnemolog.recall.packing.lines import ContextLine
 from mnemolog.recall.packing.outlines import make_outline
 from mnemolog.recall.packing.token_count import estimate_tokens
 from mnemolog.recall.planning.asks_answer import find_answer_subject

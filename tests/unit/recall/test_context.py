@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.recall.packing.context import Candidates, ContextLine, pack_context
+from mnemolog.recall.packing.context import Candidates, pack_context
+from mnemolog.recall.packing.lines import ContextLine
 
 pytestmark = pytest.mark.unit
 PIECES = [

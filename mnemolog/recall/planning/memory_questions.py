@@ -1,0 +1,42 @@
+"""Derive a context's searches among memories from its question."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from mnemolog.domain.ports.search import MessageQuestion, Period, SearchQuestion
+from mnemolog.recall.planning.topic import Topic
+
+_ALL_TIMES = Period(-(1 << 62), 1 << 62)
+_SHARED_HITS = 12
+"""More than a context takes, because some may be pinned or excluded, and a page's steps rank behind its paragraphs."""
+
+
+def ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
+    """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
+    since = _ALL_TIMES.start if question.since is None else question.since
+    until = _ALL_TIMES.end if question.until is None else question.until
+    threshold = None if topic.selects else question.threshold or None
+
+    return SearchQuestion(
+        question.text,
+        where=question.where,
+        threshold=threshold,
+        limit=question.limit,
+        periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
+        named_periods=topic.periods if topic.selects else None,
+        named_days=topic.days if topic.selects else (),
+        newest_first=topic.is_overview or question.is_greeting,
+        for_prompt=True,
+    )
+
+
+def ask_for_shared(question: MessageQuestion, topic: Topic) -> SearchQuestion:
+    """Return the search for shared memories. They must match, and one import must not delay everybody's turns."""
+    return replace(
+        ask_for_memories(question, topic),
+        threshold=question.threshold or None,
+        must_match=question.threshold is None,
+        limit=_SHARED_HITS,
+        waits=False,
+    )

@@ -1,0 +1,162 @@
+"""Decide which messages may be hits at all, and how many of them. There is a class for each `Gate` of a plan.
+
+A message has a *reason* if it is similar to the query or shares its rarer words. Its *strength* is that reason,
+measured from the owner's mean (`selection`). A gate is asked again whenever a row turns out to be hidden.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Protocol, assert_never
+
+import numpy as np
+
+from mnemolog.projections.embedding.encoding import UNKNOWN_CHANCE, Chance
+from mnemolog.projections.messages.table import NEXT, NONE, PREVIOUS, Mask, MessageTable
+from mnemolog.projections.messages.vectors import Cosines
+from mnemolog.projections.words.scoring import Scores
+from mnemolog.projections.words.stop_words import is_stop_word, strip_chinese_stop_words
+from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.planning.plan import Gate
+from mnemolog.recall.planning.prepared_query import PreparedQuery
+from mnemolog.recall.ranking.selection import Reasons, count_places, weigh_reasons
+from mnemolog.recall.ranking.sparing import set_standard
+from mnemolog.recall.weights import WEIGHTS
+
+
+class Admission(NamedTuple):
+    """The messages that a gate lets through, of which a prompt gets at `most` so many.
+
+    `strength` is finite for the messages that can determine `most`. It is empty if the number is not limited.
+    """
+
+    allowed: Mask
+    most: int
+    strength: Scores
+
+
+class Admitting(Protocol):
+    """A gate for one query."""
+
+    def admit(self, showable: Mask) -> Admission:
+        """Return which of these messages pass."""
+
+
+def open_gate(table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> Admitting:
+    """Return the gate that a query's plan names."""
+    match query.plan.gate:
+        case Gate.ALL:
+            return _OpenGate()
+        case Gate.THRESHOLD:
+            return _ThresholdGate(table, query, cosines)
+        case Gate.RELEVANT:
+            return _RelevanceGate(table, query, cosines)
+        case Gate.SPARING:
+            return _SparingGate(table, query, cosines)
+        case Gate.PERIOD_FIRST | Gate.PERIOD_ONLY:
+            return PeriodGate(table, query, cosines)
+        case unknown:
+            assert_never(unknown)
+
+
+class _OpenGate:
+    def admit(self, showable: Mask) -> Admission:
+        return _admit_all(showable)
+
+
+class PeriodGate:
+    """Admits what `fits` a named period. For a list of results it admits the rest too, which ranks behind."""
+
+    def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
+        plan = query.plan
+        strength = _find_reasons(table, query, cosines, UNKNOWN_CHANCE).strength
+        # A message that names the day or the subject may have been said at another time.
+        is_about_it = mark_naming(table, plan.topic.days) | (strength >= WEIGHTS.outside_period)
+        self.fits: Mask = query.in_period | (is_about_it & ~table.find_copies(plan.question.text))
+        self._is_strict = plan.gate is Gate.PERIOD_ONLY
+
+    def admit(self, showable: Mask) -> Admission:
+        """Return which of these messages pass."""
+        return _admit_all(showable & self.fits if self._is_strict else showable)
+
+
+class _ThresholdGate:
+    def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
+        question = query.plan.question
+        reasons = _find_reasons(table, query, cosines, query.chance)
+        self._table = table
+        self._has_reason = reasons.find_sufficient(question.threshold) | table.find_copies(question.text)
+
+    def admit(self, showable: Mask) -> Admission:
+        return _admit_all(showable & _add_replies(self._table, showable & self._has_reason))
+
+
+class _RelevanceGate:
+    def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
+        self._table = table
+        self._reasons = _find_reasons(table, query, cosines, query.chance)
+        self._repeats_query = table.find_copies(query.plan.question.text)
+
+    def admit(self, showable: Mask) -> Admission:
+        has_reason = showable & (self._reasons.find_sufficient(None) | self._repeats_query)
+        allowed = showable & _add_replies(self._table, has_reason)
+
+        # A copy of the query does not show that the others are relevant: the caller may just have stored it.
+        strength = np.where(has_reason & ~self._repeats_query, self._reasons.strength, -np.inf)
+        most = count_places(strength.max()) + int((allowed & self._repeats_query).any())
+        return _admit_some(allowed, most, strength)
+
+
+class _SparingGate:
+    def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
+        self._table = table
+        self._question = query.plan.question
+        self._reasons = _find_reasons(table, query, cosines, query.chance)
+        self._repeats_query = table.find_copies(self._question.text)
+        self._in_view = table.find_recent(self._question)
+
+    def admit(self, showable: Mask) -> Admission:
+        table, reasons = self._table, self._reasons
+        counted = showable & ~(self._repeats_query & table.asks)  # Asking again does not make a question routine.
+        standard = set_standard(table, self._question, reasons.strength, counted, self._in_view)
+
+        allowed = standard.showable & ~self._repeats_query
+        stands_out = allowed & reasons.find_sufficient(None) & (reasons.strength >= standard.bar)
+        strength = np.where(stands_out, reasons.strength, -np.inf)
+        most = min(count_places(strength.max()), WEIGHTS.sparing_places)
+        return _admit_some(allowed & _add_replies(table, stands_out), most, strength)
+
+
+def _admit_all(allowed: Mask) -> Admission:
+    return Admission(allowed, len(allowed), np.zeros(0))
+
+
+def _admit_some(allowed: Mask, most: int, strength: Scores) -> Admission:
+    return Admission(allowed, most, strength) if most else Admission(np.zeros_like(allowed), 0, np.zeros(0))
+
+
+def _add_replies(table: MessageTable, messages: Mask) -> Mask:
+    """Return some messages and their replies. An answer is a reply even to a request without a question mark."""
+    previous = table.neighbours[PREVIOUS]
+    is_reply = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
+    with_replies: Mask = messages | (is_reply & np.append(messages, False)[previous])
+    return with_replies
+
+
+def _find_reasons(table: MessageTable, query: PreparedQuery, cosines: Cosines | None, chance: Chance) -> Reasons:
+    """Return each message's signals of relevance."""
+    question = query.plan.question
+    if query.readable < WEIGHTS.readable:
+        cosines = None
+
+    # Where words alone decide, stop words such as "what is the" are ignored.
+    coverage = query.words
+    has_cosine = table.embedded & (cosines is not None)
+    judged = query.wanted | (query.plan.gate is Gate.SPARING)  # That gate also weighs the running conversation.
+    if not has_cosine[judged].all():
+        subject = strip_chinese_stop_words(" ".join(word for word in question.text.split() if not is_stop_word(word)))
+        coverage = np.where(has_cosine, coverage, table.texts.scores(subject))
+
+    # A stored question gets its vector between the steps of its turn, which must not change their context.
+    is_asked = table.find_recent(question) & ~table.by_assistant & (table.neighbours[NEXT] == NONE)
+    small_talk_level = query.encoding.small_talk_level if query.encoding else 0.0
+    return weigh_reasons(coverage, cosines, table.embedded, table.is_repeat | is_asked, small_talk_level, chance=chance)

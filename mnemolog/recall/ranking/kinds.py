@@ -1,0 +1,187 @@
+"""Order the messages that a gate has admitted. There is a function for each `Kind` of plan.
+
+For a prompt, equal texts count once, and a question stands for its short replies, which are attached to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, assert_never
+
+import numpy as np
+
+from mnemolog.projections.messages.table import Mask, Places, select_top
+from mnemolog.projections.words.scoring import Scores
+from mnemolog.recall.history.exchanges import attach_exchanges, share_exchanges
+from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.planning.plan import Gate, Kind
+from mnemolog.recall.ranking.breadth import (
+    LEADERS,
+    admit_behind_leaders,
+    mark_clear,
+    promote_dated,
+    promote_newest,
+    spread_over_sittings,
+)
+from mnemolog.recall.ranking.copies import merge_copies, merge_exchanges
+from mnemolog.recall.ranking.earlier_answers import find_partners, promote_answers
+from mnemolog.recall.ranking.gates import Admission
+from mnemolog.recall.ranking.phases import Ranking
+from mnemolog.recall.ranking.scoring import ROUNDING
+from mnemolog.recall.ranking.subject import mark_main_subject
+from mnemolog.recall.weights import WEIGHTS
+
+
+class Choice(NamedTuple):
+    """The best messages, each with its score. The first `most` of them may be shown.
+
+    `attached` has the messages that accompany each, such as a question's short replies. `strongest` lists the messages
+    with the strongest reasons; the first of them determines `most`. `whole` lists those to show whole.
+    """
+
+    scores: dict[int, float]
+    attached: Mapping[int, Sequence[int]]
+    most: int
+    strongest: Sequence[int]
+    whole: Sequence[int] = ()
+
+
+def choose_best(ranking: Ranking, showable: Mask, count: int) -> Choice:
+    """Return the `count` best of some messages."""
+    match ranking.query.plan.kind:
+        case Kind.SEARCH:
+            return _choose_results(ranking, showable, count)
+        case Kind.SUBJECT:
+            return _choose_on_subject(ranking, showable, count)
+        case Kind.PERIOD:
+            return _choose_in_period(ranking, showable, count)
+        case Kind.ANSWER:
+            return _choose_answers(ranking, showable, count)
+        case unknown:
+            assert_never(unknown)
+
+
+def _choose_results(ranking: Ranking, showable: Mask, count: int) -> Choice:
+    admission = ranking.gate.admit(showable)
+    scores = _score_admitted(ranking, admission.allowed, _find_on_subject(ranking))
+    scores = _put_identical_first(ranking, scores, admission.allowed)
+
+    # The further copies of all texts go behind the last distinct text.
+    scores, copy_scores = merge_copies(ranking.table, ranking.query, scores, ranking.table.text_number)
+    is_copy = np.isfinite(copy_scores)
+    if is_copy.any():
+        lowest = scores[np.isfinite(scores)].min()
+        scores[is_copy] = copy_scores[is_copy] - max(copy_scores.max() - lowest, 0) - ROUNDING
+    return Choice(_map_scores(scores, select_top(scores, count)), {}, admission.most, [])
+
+
+def _choose_on_subject(ranking: Ranking, showable: Mask, count: int) -> Choice:
+    table, query = ranking.table, ranking.query
+    allowed, most, strength = ranking.gate.admit(showable)
+    on_subject = _find_on_subject(ranking)
+    scores = _score_admitted(ranking, allowed, on_subject)
+
+    of_day = _list_named_day(ranking, showable)
+    if len(of_day):
+        scores = admit_behind_leaders(scores, of_day, ranking.scores)
+        allowed[of_day] = True
+        most = max(most, LEADERS) + len(of_day)
+
+    exchanges = _PromptExchanges(ranking, showable)
+    scores = exchanges.merge(_put_identical_first(ranking, scores, allowed))
+
+    # Unless a period is asked for, the newest matches may say how the subject stands now.
+    if len(strength) and not (query.in_period & allowed).any():
+        is_clear = mark_clear(table, scores, query.words, strength)
+        scores = promote_newest(table, scores, on_subject)
+        scores = promote_newest(table, scores, is_clear)
+    return exchanges.choose(scores, Admission(allowed, most, strength), count)
+
+
+def _choose_in_period(ranking: Ranking, showable: Mask, count: int) -> Choice:
+    admission = ranking.gate.admit(showable)
+    scores = _score_admitted(ranking, admission.allowed, _find_on_subject(ranking))
+
+    exchanges = _PromptExchanges(ranking, showable)
+    scores = exchanges.merge(_put_identical_first(ranking, scores, admission.allowed))
+    return exchanges.choose(spread_over_sittings(ranking.table, scores, WEIGHTS.period_spread), admission, count)
+
+
+def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
+    table, plan = ranking.table, ranking.query.plan
+    partners = find_partners(table)
+    allowed, most, strength = ranking.gate.admit(showable)
+
+    # A request and its answer pass together, but not across the border of a period.
+    if plan.gate is not Gate.PERIOD_ONLY:
+        allowed = (allowed | allowed[partners]) & showable
+    if not plan.forces_whole:  # The same question, asked before, would beat the exchange that it asks for.
+        repeats_query = table.find_copies(plan.question.text)
+        allowed = allowed & ~(repeats_query | repeats_query[partners])
+
+    # Both get the better of their scores, and the better one stays ahead.
+    own_scores = np.where(showable, ranking.scores, -np.inf)
+    pair_scores = np.where(allowed, np.maximum(own_scores, own_scores[partners] - ROUNDING), -np.inf)
+    exchanges = _PromptExchanges(ranking, showable)
+    scores = exchanges.merge(pair_scores)
+
+    whole: list[int] = []
+    if most >= WEIGHTS.whole_places or plan.forces_whole:
+        scores, whole = promote_answers(scores, partners, table.by_assistant | plan.forces_whole)
+    admission = Admission(np.isfinite(pair_scores), 2 * min(most, WEIGHTS.answer_places), strength)
+    return exchanges.choose(scores, admission, count)._replace(whole=whole)
+
+
+class _PromptExchanges:
+    """The questions with short replies among some messages. Each is ranked as one, and taken apart once chosen."""
+
+    def __init__(self, ranking: Ranking, showable: Mask) -> None:
+        self._table = ranking.table
+        self._query = ranking.query
+        self._exchanges, self._text_numbers = share_exchanges(ranking.table, showable)
+
+    def merge(self, scores: Scores) -> Scores:
+        return merge_exchanges(self._table, self._query, scores, self._exchanges, self._text_numbers)
+
+    def choose(self, scores: Scores, admission: Admission, count: int) -> Choice:
+        allowed, most, strength = admission
+        best = select_top(scores, count)
+        attached = attach_exchanges(self._table, self._exchanges.keep(allowed), self._text_numbers, best, best[:most])
+        return Choice(_map_scores(scores, best), attached, most, select_top(strength, count).tolist())
+
+
+def _find_on_subject(ranking: Ranking) -> Mask:
+    """Return the user's messages on the query's subject if they are a large share of all, as in a log; else none."""
+    table, query = ranking.table, ranking.query
+    own = query.wanted & table.embedded & ~table.by_assistant & ~ranking.is_identical
+    return mark_main_subject(ranking.cosines, own, query.chance) if ranking.cosines else np.zeros_like(own)
+
+
+def _score_admitted(ranking: Ranking, allowed: Mask, on_subject: Mask) -> Scores:
+    """Return the admitted messages' scores. The entries of a log differ only by chance, so a named date decides."""
+    topic = ranking.query.plan.topic
+    scores = np.where(allowed, ranking.scores, -np.inf)
+    if topic.selects or not topic.periods:
+        return scores
+    is_dated = ranking.query.in_period | mark_naming(ranking.table, topic.days)
+    return promote_dated(scores, allowed & on_subject & is_dated)
+
+
+def _put_identical_first(ranking: Ranking, scores: Scores, allowed: Mask) -> Scores:
+    return np.where(ranking.is_identical & allowed, scores.max() + ROUNDING, scores)
+
+
+def _list_named_day(ranking: Ranking, showable: Mask) -> Places:
+    """Return the user's best messages of a day that the query names. They need no other reason.
+
+    "Today 89.2" shares no word and little meaning with "What did I weigh on 2 June?", so only its date finds it.
+    """
+    table, plan = ranking.table, ranking.query.plan
+    if plan.gate is not Gate.RELEVANT or not plan.topic.days:
+        return np.zeros(0, np.intp)
+    of_day = showable & ranking.query.in_period & ~table.by_assistant & ~table.find_copies(plan.question.text)
+    return select_top(np.where(of_day, ranking.scores, -np.inf), WEIGHTS.named_day_places)
+
+
+def _map_scores(scores: Scores, places: Places) -> dict[int, float]:
+    return dict(zip(places.tolist(), scores[places].tolist(), strict=True))

@@ -1,0 +1,69 @@
+"""Offer the messages that match a query."""
+
+from __future__ import annotations
+
+from itertools import chain, islice
+
+import numpy as np
+
+from mnemolog.domain.ports.search import RankedMessage
+from mnemolog.projections.messages.table import Mask
+from mnemolog.recall.history.reader import HitReader, Rows
+from mnemolog.recall.history.snapshot import History
+from mnemolog.recall.ranking.kinds import Choice, choose_best
+from mnemolog.recall.ranking.phases import Ranking
+from mnemolog.recall.ranking.stray_secrets import drop_stray_secrets
+
+_MOST_ROWS = 2_000
+
+
+async def collect_matches(history: History, ranking: Ranking, among: Mask) -> list[RankedMessage]:
+    """Return the best of some messages. A short reply follows its question, with the same score."""
+    hits = await _read_best(history.reader, ranking, among)
+    return await drop_stray_secrets(hits, ranking, history) if ranking.query.plan.drops_stray_secrets else hits
+
+
+async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[RankedMessage]:
+    """Choose the best messages, and read their rows.
+
+    Only its row tells whether a message may be shown. If it may not, the choice is repeated without it, so that it
+    does not represent its copies, bring in its reply, or let weaker messages in.
+    """
+    rows: Rows = {}
+    count = limit = ranking.query.plan.question.limit
+    while True:
+        hidden = [place for place, row in rows.items() if row is None]
+        showable = among.copy()
+        showable[hidden] = False
+        choice = choose_best(ranking, showable, count)
+        scores = _score_hits(choice, limit)
+
+        wanted = deciding = [*scores, *choice.strongest[:1]]
+        if hidden:  # Reading ahead keeps the rounds few if most messages are hidden.
+            copies = _list_unread_copies(ranking, hidden, rows)[:count]
+            wanted = [*choice.scores, *chain(*choice.attached.values()), *choice.strongest, *copies]
+            count = min(4 * count, _MOST_ROWS)
+
+        rows |= await reader.read([place for place in dict.fromkeys(wanted) if place not in rows])
+        if all(rows[place] for place in deciding):
+            return [
+                RankedMessage(row, score, whole=place in choice.whole)
+                for place, score in scores.items()
+                if (row := rows[place])
+            ]
+
+
+def _score_hits(choice: Choice, limit: int) -> dict[int, float]:
+    """Return the scores of the messages to show, by position. An attached message follows the one that it is for."""
+    scores = {}
+    for best, score in islice(choice.scores.items(), min(limit, choice.most)):
+        for place in (best, *choice.attached.get(best, ())):
+            scores[place] = score
+    return scores
+
+
+def _list_unread_copies(ranking: Ranking, places: list[int], rows: Rows) -> list[int]:
+    """Return the other messages with the same texts as these, newest first."""
+    texts = ranking.table.text_number
+    copies = np.flatnonzero(np.isin(texts, texts[places]) & ranking.query.wanted)[::-1]
+    return [place for place in copies.tolist() if place not in rows]
