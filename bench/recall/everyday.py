@@ -24,7 +24,7 @@ Figures = dict[str, list[float]]
 def measure_idle_turns(memory: Memory, user: str, turns: Mapping[str, Sequence[str]]) -> Figures:
     """Return the tokens for each kind of turn that needs nothing."""
     return {
-        f"tokens for {kind}": [memory.context(text, user=user).tokens for text in texts]
+        f"tokens for {kind}": [memory.context(text, user=user, statements=False).tokens for text in texts]
         for kind, texts in turns.items()
     }
 

@@ -18,11 +18,11 @@ _START = datetime(2026, 1, 5, 9, tzinfo=UTC)
 _OTHER_MESSAGES = 300
 
 
-def read_other_chats(folder: Path) -> list[Chat]:
+def read_other_chats(folder: Path, message_count: int = _OTHER_MESSAGES) -> list[Chat]:
     """Return the first of PrefEval's unrelated conversations."""
     chats: list[Chat] = []
     for chat in json.loads((folder / "filtered_inter_turns.json").read_bytes()):
-        messages = chat["conversation"][: _OTHER_MESSAGES - sum(map(len, chats))]
+        messages = chat["conversation"][: message_count - sum(map(len, chats))]
         if messages:
             chats.append([message["content"].strip() or "…" for message in messages])
     return chats
@@ -51,7 +51,10 @@ def measure(memory: Memory, store: str, others: Sequence[Chat]) -> Iterator[Obse
             else:
                 yield f"{store}: tokens for an unrelated task", context.tokens
         for turn in _SMALL_TALK:
-            yield f"{store}: tokens for small talk", memory.context(turn, user=user, now=now).tokens
+            yield (
+                f"{store}: tokens of matches for small talk",
+                memory.context(turn, user=user, now=now, statements=False).tokens,
+            )
 
 
 def main() -> None:

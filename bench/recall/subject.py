@@ -88,7 +88,7 @@ def measure(memory: Memory, name: str, subject: str, entries: Entries) -> Iterat
             yield figure, min(len(given.intersection(needed)) / min(len(needed), _ENOUGH_ENTRIES), 1)
         for figure, turns in (("tokens for an unrelated task", "tasks"), ("tokens for small talk", "small_talk")):
             for turn in _QUESTIONS[turns]:
-                yield figure, len(memory.context(turn, user=user, now=_NOW).text) / 4
+                yield figure, len(memory.context(turn, user=user, now=_NOW, statements=False).text) / 4
 
 
 def main() -> None:

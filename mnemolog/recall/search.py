@@ -144,7 +144,7 @@ class ScopedSearch:
     ) -> SearchAnswer:
         """Return the owner's best memories for a context, and then the shared ones that match."""
         own = self._memories.find(self._find_partition(scope), scope, ask_for_memories(question, topic), query)
-        if not question.with_shared or topic.is_overview:  # An overview is only about the person.
+        if not question.with_shared or topic.is_overview:  # An overview is only about the user.
             return await own
 
         shared = self._find_shared(scope._replace(invoker=SHARED), ask_for_shared(question, topic), query)

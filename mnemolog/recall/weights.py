@@ -32,7 +32,7 @@ class Weights:
     longest: int = 4_000
     """Bytes. A message loses `length` times the logarithm of how much shorter or longer it is than the best."""
     lone_statement: float = 0.4
-    """The bonus that a short statement gets instead, if it is the person's only message in its conversation."""
+    """The bonus that a short statement gets instead, if it is the user's only message in its conversation."""
     lone_statement_in_prompt: float = 1.6
     """The same for a prompt. A request seldom shares a word with the preference that it needs, and gets few lines."""
     assistant: float = -1.25
@@ -83,7 +83,7 @@ class Weights:
     overview_step: float = 2.0
     """The score step between consecutive messages of an overview. It exceeds any difference in `cost`."""
     statements_per_question: int = 3
-    """An overview has one of the person's questions per this many of their statements."""
+    """An overview has one of the user's questions per this many of their statements."""
 
     # Earlier answers
     answer_places: int = 5
@@ -150,13 +150,13 @@ class Weights:
     same_subject: float = 0.6
     """A message is on the subject if its cosine reaches the chance level, and this share of the best."""
     main_subject: float = 0.35
-    """With this share of the person's messages on the subject, their dates count for more than their texts."""
+    """With this share of the user's messages on the subject, their dates count for more than their texts."""
     subject_date: float = 6.0
     """What such a message gains in a named period."""
 
     # Breadth
     named_day_places: int = 3
-    """So many of the person's messages of a named day need no other reason."""
+    """So many of the user's messages of a named day need no other reason."""
     newest_match: float = 0.5
     """The newest message that has this share of the best match's words and strength gets a place in a prompt."""
     period_spread: float = 2.0

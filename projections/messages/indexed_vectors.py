@@ -71,7 +71,7 @@ class _Points:
         return bool(self._table.embedded.any())
 
     async def find_embedded(self) -> None:
-        """Mark the messages that have vectors, newest first, until the owner's point count decides all the others."""
+        """Flag the messages that have vectors, newest first, until the owner's point count decides all the others."""
         embedded = self._table.embedded
         unmarked = np.flatnonzero(~embedded)[::-1]
         page_size = _FIRST_PAGE_MESSAGES
@@ -111,7 +111,7 @@ class _Points:
             row[self._find_places(answer)] = list(answer.values())
 
         compared = ~np.isnan(cosines).any(axis=0)
-        if not compared[places].all():  # The index has lost points, so no mark can be trusted.
+        if not compared[places].all():  # The index has lost points, so no flag can be trusted.
             table.embedded[:] = compared
 
         sample = sample[compared[sample]]

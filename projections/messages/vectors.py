@@ -73,7 +73,7 @@ class TableVectors(Protocol):
         """Return whether there seem to be vectors. This does not wait for the model."""
 
     async def find_embedded(self) -> None:
-        """Mark in the table which further messages have vectors by now."""
+        """Flag in the table which further messages have vectors by now."""
 
     async def compare(self, query: VectorQuery) -> Cosines:
         """Return the cosines of at least those messages that may rank high."""

@@ -74,13 +74,13 @@ class Calibrator:
             await asyncio.wait([self._fitting], timeout=seconds)
         return self._texts_left if self._fitting else 0
 
-    def _note_progress(self, texts_left: int) -> None:
+    def _record_progress(self, texts_left: int) -> None:
         self._texts_left = texts_left
 
     async def _fit(self, locate_cache: Callable[[], Path]) -> None:
         try:
             self._calibration = await asyncio.to_thread(
-                lambda: _load_or_fit(self._embedder, locate_cache(), self._note_progress)
+                lambda: _load_or_fit(self._embedder, locate_cache(), self._record_progress)
             )
         except Exception as error:  # noqa: BLE001 -- no error of a model may fail a search
             self._retry_at = time.monotonic() + _RETRY_SECONDS

@@ -26,7 +26,7 @@ class Examples(NamedTuple):
     sections: NDArray[np.str_]
     kinds: NDArray[np.bool_]
 
-    def mark(self, *sections: str) -> NDArray[np.bool_]:
+    def flag(self, *sections: str) -> NDArray[np.bool_]:
         """Return which sentences are in one of these sections."""
         return np.isin(self.sections, sections)
 

@@ -69,9 +69,9 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
-    cosines = turn_vectors[examples.mark("passing")] @ message_vectors[examples.mark("facts", "events")].T
+    cosines = turn_vectors[examples.flag("passing")] @ message_vectors[examples.flag("facts", "events")].T
 
-    secrets = [*np.where(examples.mark("secrets"), examples.texts, ""), *filled.values()]
+    secrets = [*np.where(examples.flag("secrets"), examples.texts, ""), *filled.values()]
     fact_probes = _fit_fact_probes(list(message_vectors[:, None]), examples)
     message_probes = np.vstack([fact_probes, _fit_secret_probe(all_messages, secrets)])
     token_probes = np.zeros((0, 0), np.float32)
@@ -106,8 +106,8 @@ def _list_stored_tokens(message: Encoding) -> Matrix:
 
 
 def _fit_fact_probes(texts: Sequence[Matrix], examples: Examples) -> Matrix:
-    is_fact = examples.mark("facts", "changes")
-    labels = np.column_stack([examples.kinds & is_fact[:, None], is_fact, examples.mark("changes")])
+    is_fact = examples.flag("facts", "changes")
+    labels = np.column_stack([examples.kinds & is_fact[:, None], is_fact, examples.flag("changes")])
     return _scale_probes(_fit_ridge(texts, labels), texts, labels)
 
 

@@ -37,8 +37,8 @@ def score_wording(text: str) -> float:
 def fit_wording() -> dict[str, float]:
     """Return the logarithm of how much likelier each feature is in a secret than in another sentence."""
     examples = read_examples()
-    secrets = list(compress(examples.texts, examples.mark("secrets")))
-    others = list(compress(examples.texts, ~examples.mark("secrets")))
+    secrets = list(compress(examples.texts, examples.flag("secrets")))
+    others = list(compress(examples.texts, ~examples.flag("secrets")))
     for language in read_frames():
         secrets += language.secret
         others += [*language.harmless, *language.typed, *language.asides, *language.words]

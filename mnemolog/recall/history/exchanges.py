@@ -41,7 +41,7 @@ class Exchanges(NamedTuple):
         return list(self.places[self.starts[exchange] : self.ends[exchange]].tolist())
 
 
-def mark_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDArray[np.int64]) -> Mask:
+def flag_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDArray[np.int64]) -> Mask:
     """Return which messages, in the order of their chats, belong to the exchange of the one before them.
 
     `follows` and `same_speaker` compare each message with the one before it. The first follows none.
@@ -87,7 +87,7 @@ def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
     follows = np.where(table.names_question[places], table.turn[places] == table.turn[before], follows)
     follows &= (table.conversation[places] == table.conversation[before]) & (places != places[:1])
     speakers = 2 * table.speaker + table.by_assistant
-    is_reply = mark_replies(follows, speakers[places] == speakers[before], table.asks[places], table.length[places])
+    is_reply = flag_replies(follows, speakers[places] == speakers[before], table.asks[places], table.length[places])
     is_member = is_reply | _shift(is_reply, -1)
     starts = np.flatnonzero(~is_reply[is_member])
     return Exchanges(places[is_member], starts, np.append(starts, np.count_nonzero(is_member))[1:])
@@ -114,17 +114,17 @@ def attach_exchanges(
     questions = exchanges.questions
     attached = {
         int(questions[exchange]): exchanges.list_places(exchange)[1:]
-        for exchange in np.flatnonzero(mark_among(questions, chosen)).tolist()
+        for exchange in np.flatnonzero(flag_among(questions, chosen)).tolist()
     }
 
-    copies = np.flatnonzero(mark_among(numbers[questions], numbers[shown]) & ~mark_among(questions, shown))
+    copies = np.flatnonzero(flag_among(numbers[questions], numbers[shown]) & ~flag_among(questions, shown))
     if not len(copies):
         return attached
 
     copy_places = questions[copies]
     copy_chats = table.conversation[copy_places]
     shown_chats = table.conversation[shown]
-    has_copy = mark_among(shown_chats, copy_chats)
+    has_copy = flag_among(shown_chats, copy_chats)
 
     for place, chat in zip(shown[has_copy].tolist(), shown_chats[has_copy].tolist(), strict=True):
         end = shown[(shown_chats == chat) & (shown > place)].min(initial=len(table))
@@ -137,7 +137,7 @@ def attach_exchanges(
     return attached
 
 
-def mark_among(numbers: NDArray[np.int64], others: NDArray[np.int64]) -> Mask:
+def flag_among(numbers: NDArray[np.int64], others: NDArray[np.int64]) -> Mask:
     """Return which of some small numbers, none negative, are among others. `np.isin` would sort them."""
     is_among: Mask = np.bincount(others, minlength=numbers.max(initial=0) + 1)[numbers] > 0
     return is_among

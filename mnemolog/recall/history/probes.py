@@ -12,7 +12,7 @@ from mnemolog.projections.messages.table import NONE, PREVIOUS, MessageTable, Pl
 from mnemolog.projections.messages.token_vectors import match_tokens
 from mnemolog.projections.messages.vectors import TableVectors
 from mnemolog.recall.calibration.fitting import CHANGE, LASTING, SECRET, TOLD_KINDS, Calibration, Matrix
-from mnemolog.recall.history.statement_texts import mark_first_person
+from mnemolog.recall.history.statement_texts import flag_first_person
 from mnemolog.recall.weights import WEIGHTS
 
 _PLAIN_BYTES = 100
@@ -43,7 +43,7 @@ class Probes:
             return
 
         # A bare name is a secret only by the question that it answers, so that question is probed too.
-        in_first_person = mark_first_person(table, places)
+        in_first_person = flag_first_person(table, places)
         previous = table.neighbours[PREVIOUS, places]
         is_reply = (previous != NONE) & (table.by_assistant & table.asks & table.embedded)[previous]
         is_reply &= ~in_first_person & (table.length[places] <= WEIGHTS.short_reply_bytes)

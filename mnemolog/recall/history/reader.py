@@ -68,7 +68,7 @@ class HitReader:
         tenant = self._index.scope.tenant
         row_keys = [keys.message(tenant, table.ids[place]) for place in places]
         rows = await read_visible(self._store, self._partition, tenant, row_keys)
-        withdrawn = await self._withdrawals.note_rows(filter(None, rows))
+        withdrawn = await self._withdrawals.record_rows(filter(None, rows))
         rows = await self._hide_unspoken(rows)
 
         shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)

@@ -53,7 +53,7 @@ def cut_question(text: str) -> str:
     return "" if rate_secrecy(question, 0.0) >= WEIGHTS.stray_secret else question
 
 
-def mark_first_person(table: MessageTable, places: Places) -> Mask:
+def flag_first_person(table: MessageTable, places: Places) -> Mask:
     """Return which of some messages have a word such as "I" or "our"."""
     return table.texts.count_terms(_code_first_person(), start=int(places.min()))[places] > 0
 

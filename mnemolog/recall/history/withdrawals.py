@@ -56,7 +56,7 @@ class Withdrawals:
                 self._large_undos.pop(undo_id, None)
         return places
 
-    async def note_rows(self, rows: Iterable[Row]) -> list[int]:
+    async def record_rows(self, rows: Iterable[Row]) -> list[int]:
         """Record the rows that a search has read. Return the positions of the messages of newly found large undos."""
         undo_ids = set()
         for row in rows:

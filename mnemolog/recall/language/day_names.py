@@ -37,7 +37,7 @@ def names_any_day(text: str, days: Sequence[DayName]) -> bool:
     return any(words & day.numbers and words & day.months for day in days)
 
 
-def mark_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
+def flag_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
     """Return a mask of the messages for which `names_any_day` is true."""
     naming = np.zeros(len(table), bool)
     naming[find_day_words(table.texts, days)] = True

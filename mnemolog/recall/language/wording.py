@@ -87,12 +87,12 @@ class Vocabulary:
 
     @cached_property
     def recalling(self) -> Phrases:
-        """The phrases that name no subject in a question about the person or about all earlier talk."""
+        """The phrases that name no subject in a question about the user or about all earlier talk."""
         return Phrases(*self._plain_lists, self._language.greetings, self._language.recalling)
 
     @cached_property
     def about_person(self) -> re.Pattern[str]:
-        """The pattern of a question about the person in general."""
+        """The pattern of a question about the user in general."""
         return re.compile(normalize_text(self._language.about_person).replace("<verb>", r"(?P<verb>\w+(?: \w+)?)"))
 
     @cached_property

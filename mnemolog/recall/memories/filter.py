@@ -11,7 +11,7 @@ from mnemolog.domain.ports.search import SearchQuestion
 from mnemolog.projections.words.metadata import Mask
 from mnemolog.projections.words.owners import REPLACED, WordMatches
 from mnemolog.recall.language.day_names import find_day_words
-from mnemolog.recall.planning.topic import mark_periods
+from mnemolog.recall.planning.topic import flag_periods
 from mnemolog.recall.ranking.selection import choose_among_copies
 
 
@@ -39,18 +39,18 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
     eligible = np.ones(len(words.dates), bool) if words.eligible is None else words.eligible.copy()
     if question.periods is not None:
-        eligible &= mark_periods(words.dates, question.periods)
+        eligible &= flag_periods(words.dates, question.periods)
 
     on_topic = None
     if question.named_periods is not None:
         # The index of terms may have grown since the match.
         naming = find_day_words(words.texts, question.named_days)
-        on_topic = mark_periods(words.dates, question.named_periods)
+        on_topic = flag_periods(words.dates, question.named_periods)
         on_topic[naming[naming < len(on_topic)]] = True
 
     has_copies = None
     if question.for_prompt and not with_copies:
-        is_older, has_copies = _mark_copies(words, eligible, on_topic)
+        is_older, has_copies = _flag_copies(words, eligible, on_topic)
         eligible &= ~is_older
 
     return MemoryFilter(
@@ -61,7 +61,7 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
     )
 
 
-def _mark_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
+def _flag_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
     """Return two masks: the older copies of equal texts, and the newest copies, which represent them.
 
     A copy outside a named period may score too low to pass, so it does not represent a copy inside.

@@ -36,7 +36,7 @@ def find_headings(row: MemoryRow) -> str:
 
 
 def name_note(row: MemoryRow) -> str:
-    """Return the label of a person's imported note, such as `in note "Mia"`, or "" if its file's name adds nothing."""
+    """Return the label of a user's imported note, such as `in note "Mia"`, or "" if its file's name adds nothing."""
     metadata = _read_metadata(row) if (row.get("key") or "").startswith("notes/") else {}
     source = metadata.get("source")
     if "origin" not in metadata or not isinstance(source, str):

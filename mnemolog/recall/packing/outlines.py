@@ -137,7 +137,7 @@ def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int
 
 
 def _join_parts(parts: Sequence[str]) -> str:
-    """Join the parts, with one mark for each run of empty ones."""
+    """Join the parts, with one ellipsis for each run of empty ones."""
     lines: list[str] = []
     for part in parts:
         if part or not (lines and lines[-1].endswith(_CUT)):

@@ -13,7 +13,7 @@ from itertools import pairwise
 import numpy as np
 
 from mnemolog.projections.words.splitting import has_question
-from mnemolog.recall.history.exchanges import mark_replies
+from mnemolog.recall.history.exchanges import flag_replies
 from mnemolog.recall.packing.lines import ContextLine, Unit, identify_text
 from mnemolog.recall.weights import WEIGHTS
 
@@ -42,7 +42,7 @@ def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
 
     lines = sorted(messages, key=order_in_chat)
     pairs = list(pairwise([lines[0], *lines]))
-    is_reply = mark_replies(
+    is_reply = flag_replies(
         follows=np.array([line.follows(above) and not line.is_step for above, line in pairs]),
         same_speaker=np.array([(line.speaker, line.name) == (above.speaker, above.name) for above, line in pairs]),
         asks=np.array([has_question(line.text) for line in lines]),

@@ -21,7 +21,7 @@ _VERB_WORDS = 2
 
 
 def asks_for_overview(text: str, *, about_talk: bool = True) -> bool:
-    """Tell whether a text asks about the person in general or, with `about_talk`, about all earlier talk."""
+    """Tell whether a text asks about the user in general or, with `about_talk`, about all earlier talk."""
     if len(text) > _QUESTION_CHARACTERS:
         return False
     words = split_words(_ADDRESS.sub("", text))

@@ -12,10 +12,10 @@ from mnemolog.projections.embedding.encoding import UNKNOWN_CHANCE, Chance, Enco
 from mnemolog.projections.messages.table import Mask, MessageTable
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.terms import terms
-from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.language.day_names import flag_naming
 from mnemolog.recall.planning.plan import Plan
 from mnemolog.recall.planning.query import WeightedQuery, weigh_query
-from mnemolog.recall.planning.topic import Topic, mark_periods
+from mnemolog.recall.planning.topic import Topic, flag_periods
 from mnemolog.recall.weights import WEIGHTS
 
 
@@ -48,7 +48,7 @@ class PreparedQuery(NamedTuple):
 
 
 def prepare_query(table: MessageTable, plan: Plan, encoding: Encoding | None) -> PreparedQuery:
-    """Score the words of a question, and mark the messages that it is about."""
+    """Score the words of a question, and flag the messages that it is about."""
     encoding = encoding if table.embedded.any() else None
     question, topic = plan.question, plan.topic
     return PreparedQuery(
@@ -57,7 +57,7 @@ def prepare_query(table: MessageTable, plan: Plan, encoding: Encoding | None) ->
         weighted=weigh_query(encoding, table.texts) if encoding else None,
         words=_score_words(table, question, topic),
         wanted=table.select(question),
-        in_period=mark_periods(table.time, topic.periods),
+        in_period=flag_periods(table.time, topic.periods),
     )
 
 
@@ -69,5 +69,5 @@ def _score_words(table: MessageTable, question: MessageQuestion, topic: Topic) -
     all_terms, other_terms = (terms([text], asked=True, whole=True) for text in (question.text, topic.undated))
     date_terms = np.setdiff1d(all_terms, other_terms)
     counts = table.texts.count_terms(date_terms)
-    names_date = (counts >= min(len(date_terms), 2)) | mark_naming(table, topic.days)
+    names_date = (counts >= min(len(date_terms), 2)) | flag_naming(table, topic.days)
     return np.where(names_date, words, np.minimum(words, table.texts.scores(topic.undated)))

@@ -37,7 +37,7 @@ def _is_short(text: str) -> bool:
 
 
 def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
-    """Return the person's turns that the query may continue, oldest first. Small talk neither adds one nor ends it."""
+    """Return the user's turns that the query may continue, oldest first. Small talk neither adds one nor ends it."""
     if turns and turns[-1] == Turn(query, by_assistant=False):  # The caller has stored the turn already.
         turns = turns[:-1]
     thread: list[str] = []
@@ -56,7 +56,7 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
 def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
     """Return the few hits that a turn inherits from the search for an earlier turn. A question keeps its short reply.
 
-    The person's statements come first, and of those each conversation's best hit: the best hits overall are mostly
+    The user's statements come first, and of those each conversation's best hit: the best hits overall are mostly
     similar requests and their neighbours, while a follow-up needs the facts and preferences that still apply.
     """
     seen = Counter[tuple[str, str]]()

@@ -1,4 +1,4 @@
-"""What a query is about, apart from its words: the periods it names, the plans for a day, an answer, or the person.
+"""What a query is about, apart from its words: the periods it names, the plans for a day, an answer, or the user.
 
 A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
 the period is only a hint, since people tell of things later.
@@ -121,8 +121,8 @@ def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> 
         periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
         periods = _extend_periods(periods, wording, from_datetime(now))
         is_surely_past = mentions.is_past and all(period.start <= from_datetime(now) for period in periods)
-        # A day on which nothing was said may be the subject: the person told of it before, or later.
-        if (wording.is_about_talk and is_surely_past) or mark_periods(table.time, periods).any():
+        # A day on which nothing was said may be the subject: the user told of it before, or later.
+        if (wording.is_about_talk and is_surely_past) or flag_periods(table.time, periods).any():
             days = _name_days(periods, languages, now.tzinfo) if mentions.names_days else []
             return Topic(periods, selects=True, days=days)
     periods = [*last_time, *(period for choice in mentions.choices for period in choice)]
@@ -170,7 +170,7 @@ def _name_days(periods: Sequence[Period], languages: Sequence[Language], zone: t
     return [name_day(start.astimezone(zone).date(), languages) for start in starts]
 
 
-def mark_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
+def flag_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
     """Return a mask of the timestamps that lie in any of the periods."""
     inside = np.zeros(len(times), bool)
     for start, end in periods:
@@ -187,7 +187,7 @@ def _list_years(times: NDArray[np.int64], now: datetime) -> range:
 
 def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
     """Return the latest period that has begun, if possible one in which something was said."""
-    return max(periods, key=lambda period: (period.start <= now, mark_periods(times, [period]).any(), period.start))
+    return max(periods, key=lambda period: (period.start <= now, flag_periods(times, [period]).any(), period.start))
 
 
 def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) -> list[Period]:

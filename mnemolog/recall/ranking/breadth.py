@@ -23,8 +23,8 @@ def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) ->
     return spread
 
 
-def mark_clear(table: MessageTable, scores: Scores, words: Scores, strength: Scores) -> Mask:
-    """Return which of the person's messages are not far behind the best, in both words and strength."""
+def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Scores) -> Mask:
+    """Return which of the user's messages are not far behind the best, in both words and strength."""
     own = np.isfinite(scores) & ~table.by_assistant & np.isfinite(strength) & (words > 0)
     least_words, least_strength = (WEIGHTS.newest_match * signal[own].max(initial=0.0) for signal in (words, strength))
     clear: Mask = own & (words >= least_words) & (strength >= least_strength)

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from mnemolog.projections.messages.table import NEXT, NONE, MessageTable
 from mnemolog.projections.words.scoring import Scores
-from mnemolog.recall.history.exchanges import Exchanges, mark_among
+from mnemolog.recall.history.exchanges import Exchanges, flag_among
 from mnemolog.recall.planning.plan import Kind
 from mnemolog.recall.planning.prepared_query import PreparedQuery
 from mnemolog.recall.ranking.selection import choose_among_copies, find_best_of_copies, number_copies
@@ -69,7 +69,7 @@ def merge_copies(table: MessageTable, query: PreparedQuery, scores: Scores, text
     # The replies to a daily request differ, and would crowd out the rest just as its copies would.
     replies = table.neighbours[NEXT, places]
     is_reply = (replies != NONE) & table.by_assistant[replies] & (scores[places] >= scores[replies])
-    answered = mark_among(texts, texts[is_reply])
+    answered = flag_among(texts, texts[is_reply])
     numbers = number_copies(texts[answered], preference[answered])[is_reply[answered]]
     merged[replies[is_reply]] -= WEIGHTS.repeated_reply * np.log2(1 + numbers)
     return Merged(merged, copy_scores)

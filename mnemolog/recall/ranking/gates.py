@@ -15,7 +15,7 @@ from mnemolog.projections.messages.table import NEXT, NONE, PREVIOUS, Mask, Mess
 from mnemolog.projections.messages.vectors import Cosines
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.stop_words import is_stop_word, strip_chinese_stop_words
-from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.language.day_names import flag_naming
 from mnemolog.recall.planning.plan import Gate
 from mnemolog.recall.planning.prepared_query import PreparedQuery
 from mnemolog.recall.ranking.selection import Reasons, count_places, weigh_reasons
@@ -70,7 +70,7 @@ class PeriodGate:
         plan = query.plan
         strength = _find_reasons(table, query, cosines, UNKNOWN_CHANCE).strength
         # A message that names the day or the subject may have been said at another time.
-        is_about_it = mark_naming(table, plan.topic.days) | (strength >= WEIGHTS.outside_period)
+        is_about_it = flag_naming(table, plan.topic.days) | (strength >= WEIGHTS.outside_period)
         self.fits: Mask = query.in_period | (is_about_it & ~table.find_copies(plan.question.text))
         self._is_strict = plan.gate is Gate.PERIOD_ONLY
 

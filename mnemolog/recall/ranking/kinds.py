@@ -13,12 +13,12 @@ import numpy as np
 from mnemolog.projections.messages.table import Mask, Places, select_top
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.recall.history.exchanges import attach_exchanges, share_exchanges
-from mnemolog.recall.language.day_names import mark_naming
+from mnemolog.recall.language.day_names import flag_naming
 from mnemolog.recall.planning.plan import Gate, Kind
 from mnemolog.recall.ranking.breadth import (
     LEADERS,
     admit_behind_leaders,
-    mark_clear,
+    flag_clear,
     promote_dated,
     promote_newest,
     spread_over_sittings,
@@ -28,7 +28,7 @@ from mnemolog.recall.ranking.earlier_answers import find_partners, promote_answe
 from mnemolog.recall.ranking.gates import Admission
 from mnemolog.recall.ranking.phases import Ranking
 from mnemolog.recall.ranking.scoring import ROUNDING
-from mnemolog.recall.ranking.subject import mark_main_subject
+from mnemolog.recall.ranking.subject import flag_main_subject
 from mnemolog.recall.weights import WEIGHTS
 
 
@@ -92,7 +92,7 @@ def _choose_on_subject(ranking: Ranking, showable: Mask, count: int) -> Choice:
 
     # Unless a period is asked for, the newest matches may say how the subject stands now.
     if len(strength) and not (query.in_period & allowed).any():
-        is_clear = mark_clear(table, scores, query.words, strength)
+        is_clear = flag_clear(table, scores, query.words, strength)
         scores = promote_newest(table, scores, on_subject)
         scores = promote_newest(table, scores, is_clear)
     return exchanges.choose(scores, Admission(allowed, most, strength), count)
@@ -154,7 +154,7 @@ def _find_on_subject(ranking: Ranking) -> Mask:
     """Return the user's messages on the query's subject if they are a large share of all, as in a log; else none."""
     table, query = ranking.table, ranking.query
     own = query.wanted & table.embedded & ~table.by_assistant & ~ranking.is_identical
-    return mark_main_subject(ranking.cosines, own, query.chance) if ranking.cosines else np.zeros_like(own)
+    return flag_main_subject(ranking.cosines, own, query.chance) if ranking.cosines else np.zeros_like(own)
 
 
 def _score_admitted(ranking: Ranking, allowed: Mask, on_subject: Mask) -> Scores:
@@ -163,7 +163,7 @@ def _score_admitted(ranking: Ranking, allowed: Mask, on_subject: Mask) -> Scores
     scores = np.where(allowed, ranking.scores, -np.inf)
     if topic.selects or not topic.periods:
         return scores
-    is_dated = ranking.query.in_period | mark_naming(ranking.table, topic.days)
+    is_dated = ranking.query.in_period | flag_naming(ranking.table, topic.days)
     return promote_dated(scores, allowed & on_subject & is_dated)
 
 

@@ -16,8 +16,8 @@ import numpy as np
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import Period, RankedMessage, Repeats
 from mnemolog.projections.messages.table import Mask, MessageTable, Places
-from mnemolog.recall.history.exchanges import mark_among, share_exchanges
-from mnemolog.recall.planning.topic import mark_periods
+from mnemolog.recall.history.exchanges import flag_among, share_exchanges
+from mnemolog.recall.planning.topic import flag_periods
 
 _BEST_HITS = 4
 _COPIES_OF_BEST, _COPIES_OF_OTHERS = 500, 60
@@ -64,7 +64,7 @@ class RepeatFinder:
         if not repeated:
             return {}, {}
 
-        candidates = np.flatnonzero(self._showable & mark_among(table.text_number, table.text_number[repeated]))
+        candidates = np.flatnonzero(self._showable & flag_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
         exchanges, numbers = share_exchanges(table, self._showable)
         is_reply = np.zeros(len(self._showable), bool)
@@ -72,7 +72,7 @@ class RepeatFinder:
         is_reply[exchanges.questions] = False
         candidates = candidates[~is_reply[candidates]]
         numbers = 2 * numbers + table.by_assistant
-        in_period = mark_periods(table.time, self._periods)
+        in_period = flag_periods(table.time, self._periods)
 
         copies = {}
         for place in repeated:
@@ -82,7 +82,7 @@ class RepeatFinder:
             if len(found) and not is_reply[place]:
                 copies[place] = found
 
-        asked = np.flatnonzero(mark_among(exchanges.questions, candidates)).tolist()
+        asked = np.flatnonzero(flag_among(exchanges.questions, candidates)).tolist()
         return copies, {unit[0]: unit[1:] for unit in map(exchanges.list_places, asked)}
 
 

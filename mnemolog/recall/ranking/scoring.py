@@ -139,7 +139,7 @@ def score_form(table: MessageTable, plan: Plan, lone: Mask) -> Scores:
 
 
 def find_lone(table: MessageTable) -> Mask:
-    """Return a mask of the messages that are alone in their conversation, or are the person's only message there."""
+    """Return a mask of the messages that are alone in their conversation, or are the user's only message there."""
     by_person = np.bincount(table.conversation, ~table.by_assistant)[table.conversation]
     lone: Mask = np.where(table.by_assistant, (table.neighbours == NONE).all(axis=0), by_person == 1)
     return lone

@@ -30,7 +30,7 @@ class Standard(NamedTuple):
 def set_standard(
     table: MessageTable, question: MessageQuestion, strength: Scores, allowed: Mask, recent: Mask
 ) -> Standard:
-    """Return the relevance standard for a prompt. `recent` marks the messages of the running conversation."""
+    """Return the relevance standard for a prompt. `recent` flags the messages of the running conversation."""
     bar = WEIGHTS.least_reason
     if question.sparing == "later":
         in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)

@@ -46,7 +46,7 @@ def _is_english(text: str, encoding: Encoding) -> bool:
     return 2 * sum(pieces > 1 for _, pieces in words) <= 1 + sum(is_stop_word(word) for word, _ in words)
 
 
-def mark_main_subject(cosines: Cosines, counted: Mask, chance: Chance) -> Mask:
+def flag_main_subject(cosines: Cosines, counted: Mask, chance: Chance) -> Mask:
     """Return which of the `counted` messages are on the query's subject. Return none unless a large share are."""
     best = cosines.plain[counted].max(initial=0.0)
     least = max(chance.level, chance.usual + WEIGHTS.same_subject * (best - chance.usual))

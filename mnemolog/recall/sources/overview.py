@@ -1,6 +1,6 @@
 """Answer a question that looks back and names no subject, such as "What do you know about me?".
 
-No text is more similar to such a question than another, so it gets the person's own messages, newest first.
+No text is more similar to such a question than another, so it gets the user's own messages, newest first.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Unit = list[int]
 
 
 def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
-    """Return the person's messages, newest first. Their questions say less about them, so these get fewer places."""
+    """Return the user's messages, newest first. Their questions say less about them, so these get fewer places."""
     places = np.flatnonzero(among & ~table.by_assistant)[::-1]
     places = places[np.argsort(-table.time[places], kind="stable")]
     asks = table.asks[places]
@@ -62,7 +62,7 @@ async def collect_overview(history: History, among: Mask, limit: int) -> list[Ra
 
 
 def _is_informative(rows: Sequence[MessageRow]) -> bool:
-    """Tell whether a unit says something about the person. "Yes" does, after "Are you vegan?"."""
+    """Tell whether a unit says something about the user. "Yes" does, after "Are you vegan?"."""
     opening = rows[0]["content"]
     has_person = any(row["role"] != "ASSISTANT" for row in rows)
     if has_person and is_small_talk(opening):  # "How are you?" may get more than "Fine."

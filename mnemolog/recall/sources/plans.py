@@ -56,7 +56,7 @@ def list_plan_candidates(
         numbers = [word for day in days for word in (*name_day(day, ()).numbers, f"{day.day:02}")]
         codes = [terms(numbers, asked=True, whole=True), *(_list_day_terms(day.weekday()) for day in days)]
         places = places[table.texts.count_terms(np.concatenate(codes))[places] > 0]
-    # The person's messages come first, because an assistant says "today" in many replies.
+    # The user's messages come first, because an assistant says "today" in many replies.
     order = np.lexsort((-places, -table.time[places], table.by_assistant[places]))
     return list(places[order[:_READ_MESSAGES]].tolist())
 

@@ -72,7 +72,7 @@ def merge_searches(
 
 
 def _merge_memories(searches: Sequence[QueryHits], request: ContextRequest) -> list[RankedMemory]:
-    """Return the person's memories, best first, and then the shared ones. A sparing context drops weak matches."""
+    """Return the user's memories, best first, and then the shared ones. A sparing context drops weak matches."""
     gains = [0.0] * len(searches)
     memories = _merge_hits([search.memories for search in searches], gains)
     if request.sparing and request.threshold is None:

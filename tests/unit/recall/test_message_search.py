@@ -202,8 +202,8 @@ def test_packed_tokens_match_like_their_signs():
 
 @pytest.fixture
 def small_blocks(monkeypatch):
-    for module in ("words.blocks", "recall.message_index"):
-        monkeypatch.setattr(f"mnemolog.projections.{module}.BLOCK_ROWS", 8)
+    for module in ("projections.words.blocks", "recall.history.index"):
+        monkeypatch.setattr(f"mnemolog.{module}.BLOCK_ROWS", 8)
     monkeypatch.setattr("mnemolog.projections.words.blocks._LOOSE_ROWS", 3)
     monkeypatch.setattr("mnemolog.projections.words.blocks._PAGE_ROWS", 5)
 
