@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict, deque
+from collections.abc import Iterator
 from typing import Any, cast
 
 import faust
@@ -38,9 +39,9 @@ def create_app(name: str, kafka: str, *, topic_prefix: str = "", **settings: Any
     - `settings` are Faust's, such as `broker_credentials`. Its web server and its leader topic are off by default. For
       a table, set `topic_partitions` to the deployment's MNEMOLOG_PARTITIONS.
 
-    Delivery is at least once. A clean restart repeats nothing. After a crash, the facts since the last commit come
-    again: normally those of the last `broker_commit_interval` (2.8 s). A damaged fact stops the app like a crash, and
-    so does an exception in an agent.
+    Delivery is at least once. A clean stop commits first, but a busy worker that hands over its partitions may still
+    repeat a few facts. After a crash, the facts since the last commit come again: normally those of the last
+    `broker_commit_interval` (2.8 s). A damaged fact stops the app like a crash, and so does an exception in an agent.
     """
     defaults: dict[str, Any] = {
         "broker": [f"kafka://{server.strip().removeprefix('kafka://')}" for server in kafka.split(",")],
@@ -77,6 +78,7 @@ class _Consumer(driver.Consumer):
         super().__init__(*arguments, **options)
         self._has_failed = False
         self._uncommitted: dict[TP, deque[int]] = defaultdict(deque)
+        self._finished: dict[TP, set[int]] = defaultdict(set)
         self._send_to_agents = self.callback
         self.callback = self._deliver
 
@@ -95,7 +97,14 @@ class _Consumer(driver.Consumer):
     async def perform_seek(self) -> None:
         """Go back to the committed offsets, as after a rebalance. The records after them are delivered again."""
         self._uncommitted.clear()
+        self._finished.clear()
         await super().perform_seek()
+
+    async def on_partitions_revoked(self, revoked: set[TP]) -> None:
+        """Save the acknowledgements, which Faust drops before its last commit for these partitions."""
+        for tp in revoked:
+            self._collect_acknowledgements(tp)
+        await super().on_partitions_revoked(revoked)
 
     async def on_task_error(self, exc: BaseException) -> None:
         """Stop without another commit, because Faust acknowledges even the fact on which an agent has failed."""
@@ -105,20 +114,26 @@ class _Consumer(driver.Consumer):
     async def _add_gap(self, tp: TP, offset_from: int, offset_to: int) -> None:
         """Keep no list of gaps."""
 
+    def _collect_acknowledgements(self, tp: TP) -> None:
+        self._finished[tp].update(self._acked.pop(tp, ()))
+        self._acked_index.pop(tp, None)
+
+    def _filter_tps_with_pending_acks(self, topics: Any = None) -> Iterator[TP]:
+        return (tp for tp in self._uncommitted if topics is None or tp in topics or tp.topic in topics)
+
     def _new_offset(self, tp: TP) -> int | None:
         """Return the offset after the delivered records that are acknowledged, up to the first that is not."""
         if self._has_failed:
             return None
 
+        self._collect_acknowledgements(tp)
         uncommitted = self._uncommitted[tp]
-        acknowledged = self._acked_index[tp]
+        acknowledged = self._finished[tp]
         next_offset = None
         while uncommitted and uncommitted[0] in acknowledged:
             offset = uncommitted.popleft()
             acknowledged.remove(offset)
             next_offset = offset + 1
-
-        self._acked[tp].clear()  # Faust's second copy of the acknowledgements
         return next_offset
 
 

@@ -27,13 +27,14 @@ async def main():
     assert not app.boot_strategy._should_enable_web()
 
     consumer = app.consumer
-    consumer._send_to_agents = lambda _: asyncio.sleep(0)
+    consumer._send_to_agents = consumer._on_partitions_revoked = lambda _: asyncio.sleep(0)
     app.topics.acking_topics.add("topic")
     messages = {offset: Message("topic", 0, offset, 0, 0, [], b"", b"", None) for offset in (90, 92, 500, 502)}
     for message in messages.values():
         await consumer.callback(message)
     for offset in (92, 502, 90, 500):
         consumer.ack(messages[offset])
+        await consumer.on_partitions_revoked({TP("topic", 0)})  # A rebalance loses no acknowledgement.
         print(consumer._new_offset(TP("topic", 0)))
 
 asyncio.run(main())

@@ -43,7 +43,7 @@ PRIVATE_NAMES = {
     "faust-streaming": {
         "faust:Worker": "_setup_logging",
         "faust:App": "_new_transport",
-        "faust.transport.consumer:Consumer": "_acked _acked_index _add_gap _new_offset callback on_task_error",
+        "faust.transport.consumer:Consumer": "_acked _acked_index _add_gap _filter_tps_with_pending_acks _new_offset",
         "faust.transport.drivers.aiokafka:Consumer": "_new_consumer_thread",
         "faust.transport.drivers.aiokafka:AIOKafkaConsumerThread": "_create_consumer",
     },
