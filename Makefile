@@ -39,7 +39,7 @@ help: ## List the targets
 	sed -n 's/^\([a-z][a-z-]*\):.*## \(.*\)$$/\1	\2/p' $(firstword $(MAKEFILE_LIST)) | \
 	while IFS='	' read -r target text; do printf '  %s%-16s%s %s\n' "$$bold" "$$target" "$$plain" "$$text"; done
 
-demo: $(SERVER) ## Watch the story: a published turn, a conflict, recall, a kill -9, a replay, an erasure
+demo: $(SERVER) ## Run the demo on a folder: publish, conflict, recall, kill -9, replay, erase
 	@$(PY) -m mnemolog.runtime.cli demo $(ARGS)
 
 serve: $(SERVER) ## Start the embedded server (HOST=127.0.0.1 PORT=8080 DATA=./mnemolog-data)
@@ -48,41 +48,41 @@ serve: $(SERVER) ## Start the embedded server (HOST=127.0.0.1 PORT=8080 DATA=./m
 stack: $(READY) ## Start Kafka, Redis, two workers and a gateway on this machine, without Docker
 	@$(PY) -m deploy.stack
 
-demo-stack: $(READY) ## Watch the story on such a stack
+demo-stack: $(READY) ## Run the demo on a local Kafka and Redis
 	@$(PY) -m deploy.stack demo
 
-test: $(READY) ## Run the tests that say most, in about four minutes (ARGS="-k guarantee_3_" for some of them)
+test: $(READY) ## Run the quick tests (ARGS="-k guarantee_3_" selects some)
 	@$(PYTEST) --numprocesses logical --maxprocesses 4 tests -m 'not medium and not slow' $(ARGS)
 
-test-slow: $(MODELS) ## Run the others: the manual, adapters, long kills, every request again on Kafka (ARGS="--minutes 10" for as many as fit)
+test-slow: $(MODELS) ## Run the medium and slow tests of CI (ARGS="--minutes 10" sets a time limit)
 	@$(LONG_PYTEST) tests -m '(medium or slow) and not release' $(ARGS)
 
-test-all: $(MODELS) ## Run both
+test-all: $(MODELS) ## Run all tests, including the repetitions that CI leaves out
 	@$(LONG_PYTEST) tests $(ARGS)
 
-test-release: $(MODELS) ## Run both with all outside programs; fails if a test is cut, or skipped without an excuse
+test-release: $(MODELS) ## Run all tests with all external programs; fail on any unexpected skip
 	@. .ci/programs && $(LONG_PYTEST) tests --release $(ARGS)
 
-test-nightly: $(MODELS) ## Look for new faults: all tests with today's seeds and order, and those of the benchmarks (NIGHT=20270101 for another day's)
+test-nightly: $(MODELS) ## Run all tests and the benchmarks' tests with today's seed (NIGHT=20270101 sets another)
 	@echo 'To repeat this run: make test-nightly NIGHT=$(NIGHT)'
 	@. .ci/programs && $(LONG_PYTEST) tests --nightly=$(NIGHT) $(ARGS)
 
-test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
+test-containers: $(MODELS) ## Run the server tests against Kafka, Redis and Qdrant in Docker
 	@MNEMOLOG_TEST_CONTAINERS=1 $(LONG_PYTEST) tests/contract tests/system tests/sdk $(ARGS)
 
-simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures (ARGS="--seed 17" for one)
+simulate: $(READY) ## Run 20,000 seeded simulations of crashes and erasures (ARGS="--seed 17" runs one)
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)
 
-kill: $(READY) ## Kill every process of a deployment on Kafka under load, cut it off from its servers, and pause each server, ten times each (ARGS="--runs 2 --only kafka")
+kill: $(READY) ## Kill, disconnect and pause each process of a Kafka deployment under load (ARGS="--runs 2 --only kafka")
 	@$(PY) -m tests.support.killing $(ARGS)
 
-load: $(READY) ## Let agents live with a server for a minute (ARGS="--runtime kafka --minutes 5 --rate 50 --report load")
+load: $(READY) ## Run a one-minute load test (ARGS="--runtime kafka --minutes 5 --rate 50 --report load")
 	@$(PY) -m bench.load $(ARGS)
 
-soak: $(READY) ## The same for 20 minutes: memory flat, no error; writes bench/soak.json and bench/soak.svg
+soak: $(READY) ## Run a 20-minute load test that fails on errors or memory growth; write bench/soak.json and .svg
 	@$(PY) -m bench.load --minutes 20 --report bench/soak $(ARGS)
 
-check: $(READY) ## Lint, format, types, spelling, import rules, generated docs, advisories (OFFLINE=1 leaves these out)
+check: $(READY) ## Check lint, format, types, spelling, imports, generated docs and advisories (OFFLINE=1 skips advisories)
 	$(PY) -m ruff check .
 	$(PY) -m ruff format --check .
 	$(PY) -m mypy
@@ -90,10 +90,10 @@ check: $(READY) ## Lint, format, types, spelling, import rules, generated docs, 
 	$(PY) -m pytest -q tests/unit/test_imports.py tests/unit/tools/test_documents.py
 	$(if $(OFFLINE),,$(PY) -m tools.advisories)
 
-bench: $(READY) ## Measure this machine (ARGS="--large" with a million facts, too)
+bench: $(READY) ## Run the benchmarks (ARGS="--large" adds those with a million facts)
 	@$(PY) -m bench $(ARGS)
 
-docs: $(READY) ## Regenerate the documents that are made from code
+docs: $(READY) ## Regenerate the reference pages and schemas
 	@$(PY) -m tools.documents $(ARGS)
 
 site: $(READY) ## Build the documentation as a site, into build/site
@@ -101,7 +101,7 @@ site: $(READY) ## Build the documentation as a site, into build/site
 	@NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build --strict # with --quiet it would count no warnings
 	@echo 'build/site/index.html'
 
-constraints: $(READY) ## Resolve constraints.txt anew for every platform (ARGS=--upgrade takes newer versions)
+constraints: $(READY) ## Regenerate constraints.txt for all platforms (ARGS=--upgrade upgrades the pins)
 	$(PY) -m uv pip compile pyproject.toml --universal --python-version 3.11 --all-extras --group dev \
 		--annotation-style line --custom-compile-command 'make constraints' --quiet -o constraints.txt $(ARGS)
 

@@ -101,3 +101,14 @@ def test_each_pattern_names_a_file_that_exists():
 def test_under_a_time_limit_what_is_never_cut_comes_first(tmp_path):
     _, printed = run_suite(tmp_path, SUITE, "--minutes=60", "-v")
     assert printed.index("test_medium PASSED") < printed.index("test_late PASSED")
+
+
+def test_ci_samples_each_sdk_file_on_kafka_and_a_release_runs_it_whole(tmp_path):
+    source = "pytestmark = pytest.mark.parametrize('x', ['embedded', 'kafka'])\n"
+    files = WHOLE_SUITE | {"sdk/test_people.py": source + "def test_one(x): pass\ndef test_two(x): pass"}
+
+    _, in_ci = run_suite(tmp_path, files, "-v", "-m", "(medium or slow) and not release")
+    _, in_release = run_suite(tmp_path, files, "-v", "--release")
+
+    assert re.findall(r"test_people.py::test_(\S+) PASSED", in_ci) == ["one[kafka]", "one[embedded]", "two[embedded]"]
+    assert "test_two[kafka] PASSED" in in_release
