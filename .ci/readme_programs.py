@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 README = Path(__file__).parents[1] / "README.md"
-EXPECTED = ("I'm vegan.",)
+EXPECTED = ("Lives in Oslo.", "I'm vegan.")
 
 
 def list_programs() -> list[tuple[str, str]]:

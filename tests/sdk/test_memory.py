@@ -84,7 +84,7 @@ def test_the_first_program_of_the_readme(
     """On a server it prints what it prints in a folder, however often it is run."""
     monkeypatch.setenv("MNEMOLOG_URL", server.url)
     monkeypatch.setenv("MNEMOLOG_TOKEN", program_of(server, tenant))
-    (program,) = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
+    _, program = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     for _ in range(2):
         exec(program.replace('"./memory"', ""), {})  # noqa: S102 -- it is our own
         assert "] user: I'm vegan.\n" in capsys.readouterr().out

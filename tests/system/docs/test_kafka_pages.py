@@ -29,7 +29,7 @@ from deploy.stack.kafka import JAVA_OPTIONS, CannotStart, free_port, libraries
 from deploy.stack.story import tell_story
 from mnemolog import Memory, Publisher
 from tests.support.containers import skip_or_fail
-from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
+from tests.support.examples import join_lines, matches, run_program
 from tests.support.redis_servers import KVROCKS, RedisServer
 from tests.support.refund_desk import install_typescript_program, serve_refund_desk
 from tests.support.terminal import Page, Terminal
@@ -247,12 +247,6 @@ def test_librdkafka_chooses_the_partitions_of_java_only_with_the_pages_setting(k
     with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
         as_java = {user: producer.send(topic, b"", user).get(60).partition for user in users}
     assert choose_partitions({"partitioner": "murmur2_random"}) == as_java != choose_partitions({})
-
-
-def test_the_readmes_program_publishes_a_memory(site, capsys):
-    run_program(fill_in(*read_programs("../README.md", "py"), site.address))
-    assert capsys.readouterr().out.startswith("Accepted(")
-    assert [entry.text for entry in until(lambda: site.memory.list(user="dee"))] == ["Likes tea."]
 
 
 def publish_in_other_ways(site, terminal):

@@ -58,7 +58,7 @@ NOT_RUN = re.compile(
 NEED_MEANING = {"guide/recall.md", "guide/memories.md", "guide/models.md"}
 """The pages whose output depends on a real embedding model. The others run with `hashing`."""
 NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md"}
-"""The pages for a reader who has a data folder already. The README's program makes it."""
+"""The pages for a reader who has a data folder already. The README's chat makes it."""
 READERS_FILES = {
     "handbook.md": "# Office\n\nLunch is at noon.\n",
     "secret.txt": "hunter2\n",
@@ -102,7 +102,7 @@ def run_page(tmp_path, monkeypatch, model):
         if page not in NEED_MEANING:
             monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
         if page in NEED_A_FOLDER:
-            run_program(*read_programs("../README.md"))
+            run_program(read_programs("../README.md")[-1])
 
         for block in list_steps(page):
             printed = terminal.run(replace(block, code=block.code.replace("$(date +%F)", "2026-12-26")))

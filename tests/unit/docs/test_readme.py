@@ -50,9 +50,11 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
     subprocess.run(find_command("models"), check=True)
     for program in read_programs("../README.md"):
         run_program(program)
-    (prompt,) = [block for block in read_programs("../README.md", "text") if "<recalled" in block]
+    _diagram, *outputs = read_programs("../README.md", "text")
     printed = capsys.readouterr().out
-    assert matches(prompt, printed), printed
+    assert matches("".join(outputs), printed), printed
+    assert "Lives in Oslo." in subprocess.check_output(find_command("audit"), text=True)
+
     fact = "Ann prefers dark mode."
     with Memory("./memory") as memory:
         memory.add(fact, user="ann")
@@ -65,3 +67,7 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
             url, token = re.findall(r"=(\S+)", next(line for line in server if "MNEMOLOG_TOKEN=" in line))
             with Memory(url, token=token) as memory:
                 assert [entry.text for entry in memory.list(user="ann")] == [fact]
+
+
+def test_the_first_program_is_the_one_that_the_guide_runs_on_kafka():
+    assert read_programs("../README.md")[0] == read_programs("kafka/publishing.md")[0]
