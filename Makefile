@@ -45,7 +45,7 @@ demo: $(SERVER) ## Run the demo on a folder: publish, conflict, recall, kill -9,
 serve: $(SERVER) ## Start the embedded server (HOST=127.0.0.1 PORT=8080 DATA=./mnemolog-data)
 	@$(PY) -m mnemolog.runtime.cli serve --host '$(HOST)' --port '$(PORT)' --data '$(DATA)' $(ARGS)
 
-stack: $(READY) ## Start Kafka, Redis, two workers and a gateway on this machine, without Docker
+stack: $(READY) ## Start Kafka, Redis, Qdrant if installed, the workers and a gateway, without Docker
 	@$(PY) -m deploy.stack
 
 demo-stack: $(READY) ## Run the demo on a local Kafka and Redis
