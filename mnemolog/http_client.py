@@ -49,7 +49,7 @@ def create_ssl_context(url: str) -> ssl.SSLContext:
 
 def parse_server_url(url: str) -> httpx2.URL:
     """Parse a server's base URL, which may have a path. Raises ValueError, whose text never echoes a password."""
-    message = "this is not the address of a server, such as http://127.0.0.1:8080, without a login or a query"
+    message = "invalid server address: expected a URL such as http://127.0.0.1:8080, without credentials or a query"
     try:
         parsed = httpx2.URL(url)
     except httpx2.InvalidURL:
@@ -72,7 +72,7 @@ async def read_body(response: httpx2.Response, limit: int) -> bytes:
 def check_size(body: bytearray, limit: int) -> None:
     """Raise ValueError if a response has more than `limit` bytes so far."""
     if len(body) > limit:
-        message = f"the answer is larger than it may be, {limit:,} bytes"
+        message = f"the response exceeds the limit of {limit:,} bytes"
         raise ValueError(message)
 
 

@@ -140,7 +140,8 @@ class Projector:
             if await matches_log(self._log, self._partition, checkpoint):
                 return checkpoint
             _log.error(
-                "partition %d: the views contain facts up to offset %d that the log no longer has; they are rebuilt",
+                "partition %d: the views contain facts up to offset %d that the log no longer has; "
+                "they are rebuilt from the log",
                 self._partition,
                 checkpoint.offset,
             )

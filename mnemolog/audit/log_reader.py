@@ -129,7 +129,9 @@ async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -
     for _ in range(_ATTEMPTS):
         if (result := await attempt()) is not None:
             return result
-    message = f"something was erased during each of {_ATTEMPTS} attempts to read the log; try again when less is erased"
+    message = (
+        f"concurrent erasures interrupted all {_ATTEMPTS} attempts to read the log; try again when they have finished"
+    )
     raise Unavailable(message)
 
 

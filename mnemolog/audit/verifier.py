@@ -37,6 +37,10 @@ class Refused(Exception):
     """A check has failed."""
 
 
+def _format_count(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
 def refuse_if(wrong: object, text: str) -> None:
     """Raise Refused with this text if `wrong` is true."""
     if wrong:
@@ -117,7 +121,7 @@ def check_heads(heads: Sequence[Mapping[str, Any]], trusted: str) -> None:
     key = trusted
     for head in heads:
         label = f"head {head.get('number')}"
-        refuse_if(head.get("format") != HEAD, f"{label} is not of {HEAD}")
+        refuse_if(head.get("format") != HEAD, f"{label} is not in the format {HEAD}")
         if head["key"] != key:
             rotation = head.get("rotation") or {}
             refuse_if(rotation.get("key") != key, f"{label} is signed by a key that no trusted key has signed")
@@ -230,7 +234,7 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     A complete export must agree with `heads`, which the caller has checked.
     """
     manifest = json.loads((folder / "manifest.json").read_bytes())
-    refuse_if(manifest.get("format") != EXPORT, f"the manifest is not of {EXPORT}")
+    refuse_if(manifest.get("format") != EXPORT, f"the manifest is not in the format {EXPORT}")
     is_complete = not manifest["chosen"]
     streams = Streams()
     count = 0
@@ -241,7 +245,7 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     streams.check_chains(whole=is_complete)
     if not is_complete:
         refuse_if(heads, "a filtered export cannot be compared with heads")
-        return f"{count} facts, a part of a log, consistent in itself"
+        return f"{_format_count(count, 'fact')}, a part of a log, internally consistent"
     computed_heads = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}
     refuse_if(
         computed_heads
@@ -251,7 +255,9 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     for head in heads:
         for slot, signed_slot in head["slots"].items():
             check_slot(int(slot), streams.links(int(slot)), signed_slot, f"head {head['number']} of {head['created']}")
-    return f"{count} facts, a complete log" + (f", confirmed by {len(heads)} signed heads" if heads else "")
+    return f"{_format_count(count, 'fact')}, a complete log" + (
+        f", confirmed by {_format_count(len(heads), 'signed head')}" if heads else ""
+    )
 
 
 def check_slot(slot: int, links: Sequence[bytes], slot_head: Mapping[str, Any], name: str) -> None:
@@ -288,9 +294,7 @@ def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
     if "not_covered" in receipt:
         summary += f"; not covered: {receipt['not_covered']}"
     elif person_records:
-        summary += (
-            "; this receipt is from an earlier version, which could miss a person's data on Kafka: make a new one"
-        )
+        summary += "; this receipt is from an earlier version, which could miss a user's data on Kafka: make a new one"
     return summary
 
 
@@ -324,11 +328,11 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
     # 4. The search of the stores found nothing left.
     person_records = sum(erasure.person_records for erasure in erasures)
     if person_records:
-        summary += f", with {person_records} records of this person"
+        summary += f", with {_format_count(person_records, 'record')} of this user"
     summary += _check_search(receipt, person_records)
 
     if askers := {erasure.actor for erasure in erasures if not erasure.actor.startswith("worker/")}:
-        summary += f"; asked for by {', '.join(sorted(askers))}"
+        summary += f"; requested by {', '.join(sorted(askers))}"
     return summary + agreement
 
 
@@ -358,7 +362,7 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
     version = int(headers["version"])
     refuse_if(
         headers["stream"] != receipt["stream"] or int(headers["slot"]) != receipt["slot"]["slot"],
-        "an erasure is not of this stream",
+        "an erasure belongs to another stream",
     )
     refuse_if(
         not links.has(link_of(headers, value), version, int(headers["ordinal"])),
@@ -381,7 +385,7 @@ def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) ->
     erased = {fact["version"]: fact for erasure in erasures for fact in erasure.erased_facts}
     refuse_if(
         not erased or [erased[version] for version in sorted(erased)] != receipt["erased"],
-        "the receipt lists other facts than its erasures have erased",
+        "the facts in the receipt do not match the facts that its erasures removed",
     )
 
     stream = receipt["stream"]
@@ -389,11 +393,11 @@ def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) ->
     if entry is None:
         intact = set(range(len(receipt["links"]))) - erased.keys() - {erasure.version for erasure in erasures}
         refuse_if(intact, f"{len(intact)} facts of {stream} are not erased")
-        return f"{len(erased)} facts of {stream} are erased"
+        return f"{_format_count(len(erased), 'fact')} of {stream} erased"
 
     covered = [fact for fact in erased.values() if fact["subject"] == entry]
-    refuse_if(not covered, f"nothing of {entry} is erased")
-    return f"{len(covered)} facts of {entry} in {stream} are erased"
+    refuse_if(not covered, f"the receipt shows no erased fact for {entry}")
+    return f"{_format_count(len(covered), 'fact')} of {entry} in {stream} erased"
 
 
 def _check_against_heads(receipt: Mapping[str, Any], links: Sequence[bytes], heads: Sequence[Mapping[str, Any]]) -> str:
@@ -418,8 +422,8 @@ def _check_against_heads(receipt: Mapping[str, Any], links: Sequence[bytes], hea
         too_new and not agreed,
         "all heads are newer than the receipt, and none can be compared with it: ask for a new receipt",
     )
-    summary = f"; {agreed} signed heads agree" if agreed else ""
-    return summary + (f", {too_new} are too new to compare" if too_new else "")
+    summary = f"; confirmed by {_format_count(agreed, 'signed head')}" if agreed else ""
+    return summary + (f", {too_new} too new to compare" if too_new else "")
 
 
 # ---- the command line ------------------------------------------------------------------------------------------------
@@ -488,7 +492,10 @@ def _run_checks(options: argparse.Namespace) -> tuple[str, list[str]]:
     if options.verb == "receipt":
         receipt = json.loads(options.path.read_bytes())
         return check_receipt(receipt, options.trust, heads), list(map(str, receipt.get("unseen", ())))
-    return f"{len(heads)} heads, signed and without a gap; the last is of {heads[-1]['created']}", []
+    return (
+        f"{_format_count(len(heads), 'head')}, signed and without a gap; the last is dated {heads[-1]['created']}",
+        [],
+    )
 
 
 if __name__ == "__main__":

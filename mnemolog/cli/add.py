@@ -20,10 +20,12 @@ from mnemolog.settings.settings import Settings
 def add_add(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog add`."""
     parser.add_argument("text", metavar="TEXT", help="what to remember; - reads standard input")
-    parser.add_argument("--key", help="a name of yours; replaces the memory that has it")
-    parser.add_argument("--metadata", type=parse_object, metavar="JSON", help="an object to store with it")
+    parser.add_argument("--key", help="your own key for the memory; replaces any memory with the same key")
+    parser.add_argument("--metadata", type=parse_object, metavar="JSON", help="a JSON object to store with the memory")
     parser.add_argument(
-        "--pinned", action=argparse.BooleanOptionalAction, help="put it into every context, or no longer (with --key)"
+        "--pinned",
+        action=argparse.BooleanOptionalAction,
+        help="include the memory in every context, or unpin it (with --key)",
     )
     add_owner_options(parser)
     parser.set_defaults(run=run)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.options import add_common_options, add_epilog
+from mnemolog.domain.plurals import format_count
 from mnemolog.folder.backup import create_backup
 from mnemolog.settings.settings import Settings
 
@@ -49,6 +50,7 @@ def backup(settings: Settings, options: argparse.Namespace) -> int:
     target = options.to
     manifest, erasures = create_backup(settings, target, lambda: asyncio.run(record_reads(settings, None)))
     sys.stdout.write(
-        f"{manifest.facts:,} facts as of {manifest.created} in {target}, with a list of {erasures:,} erasures\n"
+        f"{format_count(manifest.facts, 'fact')} as of {manifest.created} in {target}, "
+        f"with a list of {format_count(erasures, 'erasure')}\n"
     )
     return 0

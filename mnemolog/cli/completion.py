@@ -18,7 +18,7 @@ Save the script where your shell looks for it, and again after an upgrade:
 
 def add_completion(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog completion`."""
-    parser.add_argument("shell", choices=["bash", "zsh", "fish", "tcsh"], help="the shell")
+    parser.add_argument("shell", choices=["bash", "zsh", "fish", "tcsh"], help="the shell to generate the script for")
     parser.epilog = _EPILOG
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.set_defaults(run=run)

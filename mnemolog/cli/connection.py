@@ -21,9 +21,11 @@ _log = logging.getLogger(__name__)
 
 def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True) -> None:
     """Add the options that say where the memory is."""
-    parser.add_argument("--to", metavar="URL", help="a server (default MNEMOLOG_URL, else the data folder)")
-    parser.add_argument("--token", help="an API token for it (default MNEMOLOG_TOKEN)")
-    parser.add_argument("--tenant", help="needed if the data folder has several; with a server, the token's own")
+    parser.add_argument("--to", metavar="URL", help="the server's URL (default MNEMOLOG_URL, else the data folder)")
+    parser.add_argument("--token", help="an API token for the server (default MNEMOLOG_TOKEN)")
+    parser.add_argument(
+        "--tenant", help="the tenant; required if the data folder has several (a server uses the token's)"
+    )
     add_common_options(parser)
     if json:
         add_json_option(parser)

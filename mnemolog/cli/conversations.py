@@ -17,9 +17,14 @@ from mnemolog.settings.settings import Settings
 def add_conversations(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog conversations`."""
     parser.add_argument("name", nargs="?", metavar="NAME", help="the conversation to show (default: list all)")
-    parser.add_argument("--user", help="whose they are (default: the token's person; `local` in a data folder)")
-    parser.add_argument("--agent", help="only this agent's")
-    parser.add_argument("--last", type=parse_count, metavar="N", help="only the newest conversations or messages")
+    parser.add_argument("--user", help="the user (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--agent", help="only this agent's conversations")
+    parser.add_argument(
+        "--last",
+        type=parse_count,
+        metavar="N",
+        help="maximum number of conversations or messages; the newest are shown",
+    )
     add_connection_options(parser)
     parser.set_defaults(run=run)
 
@@ -59,11 +64,11 @@ def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:
         if conversation.name == options.name
     ]
     if not conversations:
-        message = f"there is no conversation {options.name!r}; without a name, the command lists those of --user"
+        message = f"there is no conversation {options.name!r}; omit the name to list the user's conversations"
         raise NotFound(message)
     if len(conversations) > 1:
         agents = ", ".join(repr(conversation.agent) for conversation in conversations)
-        message = f"several agents have a conversation of this name; choose one with --agent: {agents}"
+        message = f"several agents have a conversation with this name; choose one with --agent: {agents}"
         raise Invalid(message)
     messages = memory.conversation(options.name, user=conversations[0].user, agent=conversations[0].agent).messages()
     messages = messages[-options.last :] if options.last else messages

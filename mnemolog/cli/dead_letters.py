@@ -54,7 +54,7 @@ async def _read_letters(kafka: Cluster, count: int) -> list[tuple[Letter, str]]:
             letters.append((Letter(dead_letter.key, record.timestamp), dead_letter.reason))
         else:
             place = f"{DEAD_LETTERS}@{record.partition}@{record.offset}"
-            sys.stderr.write(f"passed over {place}, which is no dead letter\n")
+            sys.stderr.write(f"skipped {place}, which is not a dead letter\n")
     return letters
 
 

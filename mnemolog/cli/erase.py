@@ -12,6 +12,7 @@ from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal.options import add_epilog, add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
+from mnemolog.domain.plurals import format_count, make_singular
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.process.progress_bar import ProgressBar
@@ -44,14 +45,12 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
         last_erasure = await _erase_each(calls, requests)
     learned = {"learned memories": len(learned_ids)} if learned_ids else {}
     counts = _count_tenant(last_erasure) if options.kind == "tenant" else {options.kind: len(requests)} | learned
-    _print_counts(
-        options, "erased", counts, **last_erasure.model_dump(include={"reason", "left", "held"}, exclude_unset=True)
-    )
+    _print_counts(options, counts, **last_erasure.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
     if last_erasure.reason == "hold":
         names = escape_controls(", ".join(last_erasure.held))
-        sys.stderr.write(f"not all: the legal hold of {names} keeps the rest; run this again when it is released\n")
+        sys.stderr.write(f"incomplete: the legal hold of {names} keeps the rest; run this again when it is released\n")
     elif not last_erasure.done:
-        sys.stderr.write("not all: the routers, sequencers or projectors are behind; run this again\n")
+        sys.stderr.write("incomplete: the routers, sequencers or projectors are behind; run this again\n")
     return 0 if last_erasure.done else 1
 
 
@@ -113,7 +112,7 @@ async def _print_preview(
         learned = {memory for identifier in erasable_ids for memory in dependent_ids[identifier]}
         counts = {first.kind: len(erasable_ids)} | ({"learned memories": len(learned)} if learned else {})
     held = sorted({user for preview in previews for user in preview.held})
-    _print_counts(options, "would go", counts, **({"held": held} if held else {}))
+    _print_counts(options, counts, **({"held": held} if held else {}))
     if held:
         sys.stderr.write(f"not counted: what the legal hold of {escape_controls(', '.join(held))} keeps\n")
 
@@ -126,34 +125,37 @@ def _count_tenant(erasure: Erasure) -> dict[str, int]:
     return counts
 
 
-def _print_counts(options: argparse.Namespace, verb: str, counts: dict[str, int], **extra_fields: object) -> None:
+def _print_counts(options: argparse.Namespace, counts: dict[str, int], **extra_fields: object) -> None:
     if options.json:
-        document = {"tenant": options.tenant, verb.replace(" ", "_"): counts, **extra_fields}
+        document = {"tenant": options.tenant, "would_go" if options.dry_run else "erased": counts, **extra_fields}
         sys.stdout.write(json.dumps(document, indent=2) + "\n")
     else:
-        sys.stdout.writelines(f"{count} {noun} {verb}\n" for noun, count in counts.items())
+        verb = "would be erased" if options.dry_run else "erased"
+        for category, count in counts.items():
+            noun = "previously hidden item" if category == "hidden before" else make_singular(category)
+            sys.stdout.write(f"{format_count(count, noun)} {verb}\n")
 
 
 def add_erase(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erase`."""
     group = add_verbs(parser, "WHAT")
     for kind, summary in (
-        ("memory", "memories by their ids"),
-        ("message", "messages by their ids"),
-        ("session", "sessions by their ids, with their events"),
-        ("space", "memory spaces by their ids, with their sessions"),
+        ("memory", "erase memories by their ids"),
+        ("message", "erase messages by their ids"),
+        ("session", "erase sessions by their ids, with their events"),
+        ("space", "erase memory spaces by their ids, with their sessions"),
     ):
         command = add_subcommand(group, kind, summary)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant of the data")
         _add_erase_options(command, kind)
-    owner = add_subcommand(group, "owner", "all memories and messages that one agent stores about one person")
+    owner = add_subcommand(group, "owner", "erase all memories and messages that one agent stores about one user")
     owner.add_argument("agent", help="the agent")
-    owner.add_argument("invoker", metavar="user", help="the person")
+    owner.add_argument("invoker", metavar="user", help="the user")
     add_tenant_option(owner, "the tenant of the data")
     _add_erase_options(owner, "owner")
     tenant = add_subcommand(
-        group, "tenant", "all memories, messages and memory spaces of a tenant; credentials and policy stay"
+        group, "tenant", "erase all memories, messages and memory spaces of a tenant; credentials and policy stay"
     )
     tenant.add_argument("tenant", help="the tenant")
     _add_erase_options(tenant, "tenant")

@@ -12,6 +12,7 @@ from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.operator.connection import connect, open_store
 from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.terminal.options import add_common_options, add_epilog, add_runtime_option, add_subcommand, add_verbs
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
@@ -60,7 +61,9 @@ async def write_list(settings: Settings, options: argparse.Namespace) -> int:
                     " permissions and free space"
                 )
                 raise Unavailable(message) from error
-    sys.stdout.write(f"{count:,} erasures, holds and other decisions as of {created} in {options.file}\n")
+    sys.stdout.write(
+        f"{format_count(count, 'decision')} (erasures, holds and others) as of {created} in {options.file}\n"
+    )
     return 0
 
 
@@ -74,7 +77,7 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
             open_store(settings) as store,
         ):
             changes = await apply(audit_log, connection.propose, store, erasures, bar.update, force=options.force)
-    sys.stdout.write(f"{changes.erased:,} things had come back and are erased again\n{changes.describe()}")
+    sys.stdout.write(f"{format_count(changes.erased, 'restored item')} erased again\n{changes.describe()}")
     sys.stderr.writelines(f"warning: {warning}\n" for warning in changes.warnings)
     return 0
 
@@ -83,16 +86,16 @@ def add_erasures(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erasures`."""
     group = add_verbs(parser)
     listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
-    listing.add_argument("file", metavar="FILE", type=Path, help="where to write it; an older list is replaced")
+    listing.add_argument("file", metavar="FILE", type=Path, help="the output file; an older list is replaced")
     listing.add_argument("--force", action="store_true", help="also replace the list of another log")
     add_epilog(listing, _LIST_EPILOG)
-    applying = add_subcommand(group, "apply", "repeat in this log the erasures, holds and undos of a list")
-    applying.add_argument("file", metavar="FILE", type=Path, help="the list")
-    applying.add_argument("--force", action="store_true", help="apply it even if it is of another log")
+    applying = add_subcommand(group, "apply", "reapply a list's erasures, holds and undos to this log")
+    applying.add_argument("file", metavar="FILE", type=Path, help="the file that `erasures list` wrote")
+    applying.add_argument("--force", action="store_true", help="apply the list even if it belongs to another log")
     add_epilog(applying, _APPLY_EPILOG)
     for command, run in ((listing, _run_list), (applying, _run_apply)):
         add_common_options(command)
-        add_runtime_option(command, "where the log is")
+        add_runtime_option(command, "where the log is stored")
         command.set_defaults(run=run)
 
 

@@ -17,8 +17,8 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 def add_export(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog export`."""
-    parser.add_argument("user", nargs="?", help="the person (default: `local` in a data folder)")
-    parser.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")
+    parser.add_argument("user", nargs="?", help="the user (default: `local` in a data folder)")
+    parser.add_argument("--out", type=Path, metavar="FILE", help="the output file (default: standard output)")
     add_connection_options(parser, json=False)
     parser.set_defaults(run=run, json=True)
 
@@ -29,7 +29,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     Raises NotFound for an unknown person, and BadConfiguration if a server is used and no person is named.
     """
     if options.user is None and find_server(options):
-        message = "name the person: `mnemolog export ann`"
+        message = "name the user, as in `mnemolog export ann`"
         raise BadConfiguration(message)
     with open_existing(settings, options) as memory:
         try:

@@ -20,15 +20,20 @@ _Plan = Sequence[tuple[ConversationSummary, LearningEstimate]]
 
 def add_learn(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog learn`."""
-    parser.add_argument("--user", help="only this person's conversations (default everybody's)")
-    parser.add_argument("--agent", help="only those with this agent (default all)")
-    parser.add_argument("--conversation", metavar="NAME", help="only the conversation of this name")
-    parser.add_argument("--instructions", metavar="TEXT", help="tell the model what else to note, or to leave out")
+    parser.add_argument("--user", help="only this user's conversations (default: all users)")
+    parser.add_argument("--agent", help="only conversations with this agent (default: all agents)")
+    parser.add_argument("--conversation", metavar="NAME", help="only the conversation with this name")
     parser.add_argument(
-        "--timezone", metavar="ZONE", type=_check_timezone, help="the zone in which messages are dated, like Asia/Seoul"
+        "--instructions", metavar="TEXT", help="additional instructions on what the model should learn or ignore"
     )
-    parser.add_argument("--failed", action="store_true", help="also try the messages again that have failed")
-    parser.add_argument("--dry-run", action="store_true", help="only estimate the tokens; the model is not asked")
+    parser.add_argument(
+        "--timezone",
+        metavar="ZONE",
+        type=_check_timezone,
+        help="the time zone in which messages are dated, like Asia/Seoul",
+    )
+    parser.add_argument("--failed", action="store_true", help="also retry the messages that failed")
+    parser.add_argument("--dry-run", action="store_true", help="only estimate the tokens, without calling the model")
     add_connection_options(parser)
     parser.set_defaults(run=_run_learn)
 
@@ -120,7 +125,8 @@ def _describe_plan(plan: _Plan) -> Iterator[str]:
     tokens_left = plan[-1][1].tokens_left
     if tokens_left is not None and tokens_left < tokens:
         yield (
-            f"Only {tokens_left:,} tokens are left today (MNEMOLOG_LEARN_TOKENS). Repeat the command tomorrow to go on."
+            f"Only {tokens_left:,} tokens are left today (MNEMOLOG_LEARN_TOKENS). "
+            "Repeat the command tomorrow to continue."
         )
 
 

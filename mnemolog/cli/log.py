@@ -134,10 +134,10 @@ def _record_to_json(record: FactRecord) -> dict[str, Any]:
 def add_log(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog log`."""
     group = add_verbs(parser)
-    show = add_subcommand(group, "show", "print the newest facts, or those about one thing")
+    show = add_subcommand(group, "show", "print the newest facts, or those about one item")
     show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name, or the id at its end")
     show.add_argument(
-        "--last", type=parse_count, default=20, metavar="N", help="how many of the newest facts (default 20)"
+        "--last", type=parse_count, default=20, metavar="N", help="number of recent facts to show (default 20)"
     )
     show.add_argument("--follow", action="store_true", help="keep printing new facts")
     add_common_options(show)

@@ -66,10 +66,10 @@ def add_outcomes(parser: argparse.ArgumentParser) -> None:
     group = add_verbs(parser)
     tail = add_subcommand(group, "tail", "print the newest outcomes")
     tail.add_argument(
-        "--last", type=parse_count, default=20, metavar="N", help="how many of the newest outcomes (default 20)"
+        "--last", type=parse_count, default=20, metavar="N", help="number of recent outcomes to show (default 20)"
     )
     tail.add_argument("--follow", action="store_true", help="keep printing new outcomes")
-    add_runtime_option(tail, "where they are")
+    add_runtime_option(tail, "where the outcomes are stored")
     add_common_options(tail)
     add_json_option(tail)
     tail.set_defaults(run=_run_tail)

@@ -26,20 +26,21 @@ from mnemolog.cli.terminal.output_file import require_writable, write_file
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
+from mnemolog.domain.plurals import format_count, make_singular
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.people.models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 from mnemolog.settings.settings import Settings
 
 _HOLD_EPILOG = """\
-The person must have some data already. The hold covers every agent, and what
+The user must have some data already. The hold covers every agent, and what
 is stored later. Until its release, a deletion is refused with `Conflict`, and
-retention skips the person. Memories can still be changed, retired and undone,
+retention skips the user. Memories can still be changed, retired and undone,
 and they can expire, but all their versions stay. A restore keeps the hold.
 
 A hold does not stop an erasure that began before it. Nor does it keep the
 usage log, whose records still expire by the tenant's policy.
 
-The person's own token and `for_user` view show the hold without its reason. An
+The user's own token and `for_user` view show the hold without its reason. An
 export by an operator or a program has the reason in its JSON, but not on the
 readable page.
 """
@@ -68,7 +69,7 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
                 _write_output(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
                 await calls.run("people.hold", {"user": user, "reason": options.reason})
-                _write_output(None, f"{user} is held: no data about this person is deleted until the hold is released")
+                _write_output(None, f"{user} is held: no data about this user is deleted until the hold is released")
             case "release":
                 await calls.run("people.release", arguments)
                 _write_output(None, f"{user} is released")
@@ -113,13 +114,15 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     _warn_of_similar(erasure.similar, "erased", compared=erasure.compared)
     _warn_of_speech(erasure.spoke_in, "erased")
     if not erasure.done and not any(erasure.left.model_dump(exclude={"conversations"}).values()):
-        sys.stderr.write("not all: the erasure goes on when the inbox has caught up. There is no receipt before.\n")
+        sys.stderr.write(
+            "incomplete: the erasure continues when the inbox has caught up. No receipt is available until then.\n"
+        )
         return 1
     if not erasure.done:
         held_counts = _describe_counts(erasure.left.model_dump(exclude={"conversations"}))
         sys.stderr.write(
-            f"not all: the legal hold of {escape_controls(', '.join(erasure.held))} keeps"
-            f" {held_counts} until it is released. There is no receipt before.\n"
+            f"incomplete: the legal hold of {escape_controls(', '.join(erasure.held))} keeps {held_counts} until it "
+            "is released. No receipt is available until then.\n"
         )
         return 1
     if options.receipt is None:
@@ -129,7 +132,7 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
 
 def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
     counts = {"memories": preview.memories, "messages": preview.messages, **preview.found.model_dump()}
-    _write_output(None, _dump_json(preview.model_dump()) if in_json else f"would go: {_describe_counts(counts)}")
+    _write_output(None, _dump_json(preview.model_dump()) if in_json else f"would be erased: {_describe_counts(counts)}")
     _warn_of_similar(preview.similar, "included")
     _warn_of_speech(preview.spoke_in, "included")
     if preview.held:
@@ -151,10 +154,10 @@ def _warn_of_speech(conversations: Sequence[SpokenIn], verb: str) -> None:
 
 
 def _describe_counts(counts: Mapping[str, int]) -> str:
-    def inflect(noun: str, count: int) -> str:
-        return noun.replace("ies", "y").removesuffix("s") if count == 1 else noun
-
-    return ", ".join(f"{count} {inflect(noun, count)}" for noun, count in counts.items() if count) or "nothing"
+    return (
+        ", ".join(f"{count} {make_singular(noun) if count == 1 else noun}" for noun, count in counts.items() if count)
+        or "nothing"
+    )
 
 
 def _describe_person(person: Person) -> str:
@@ -165,8 +168,8 @@ def _describe_person(person: Person) -> str:
     lines += [f"  memory space {space.id} {space.description or ''}".rstrip() for space in person.spaces]
     for session in person.sessions:
         lines.append(
-            f"  session {session.id} of {session.owner}, {session.said} events"
-            + ("" if session.own else " of this person")
+            f"  session {session.id} of {session.owner}, {format_count(session.said, 'event')}"
+            + ("" if session.own else " of this user")
         )
     lines += [f"  {credential.kind} {credential.id}" for credential in person.credentials]
     return "\n".join(lines)
@@ -197,34 +200,38 @@ def add_people(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog people`."""
     group = add_verbs(parser)
     for verb, summary in (
-        ("list", "list everybody about whom data is stored, and how much"),
-        ("show", "show what is stored about a person: agents, memory spaces, sessions, credentials"),
-        ("export", "export everything that is stored about a person, to hand over"),
-        ("hold", "put a person under a legal hold: nothing is deleted, also not by retention"),
-        ("release", "end a person's legal hold"),
-        ("erase", "erase everything about a person, and revoke the person's credentials"),
+        ("list", "list all users who have data, with counts"),
+        ("show", "show what is stored about a user: agents, memory spaces, sessions, credentials"),
+        ("export", "export everything that is stored about a user"),
+        ("hold", "put a user under a legal hold: nothing is deleted, not even by retention"),
+        ("release", "end a user's legal hold"),
+        ("erase", "erase everything about a user, and revoke the user's credentials"),
     ):
         command = add_subcommand(group, verb, summary)
         if verb != "list":
-            command.add_argument("user", help="the person's name, as agents and memory spaces use it")
-        add_tenant_option(command, "the person's tenant")
+            command.add_argument("user", help="the user's name, as agents and memory spaces use it")
+        add_tenant_option(command, "the user's tenant")
         if verb == "export":
-            command.add_argument("--text", action="store_true", help="readable text instead of JSON")
-            command.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")
+            command.add_argument("--text", action="store_true", help="write readable text instead of JSON")
+            command.add_argument("--out", type=Path, metavar="FILE", help="the output file (default: standard output)")
         if verb == "hold":
             command.add_argument("--reason", help="the reason, such as a case number")
             add_epilog(command, _HOLD_EPILOG)
         if verb == "erase":
             command.add_argument("--dry-run", action="store_true", help="only show what would be erased")
-            command.add_argument("--idempotency-key", metavar="KEY", help="a repeat with it spares what is newer")
-            command.add_argument("--receipt", type=Path, metavar="FILE", help="write a signed proof here")
             command.add_argument(
-                "--key", dest="audit_key", metavar="FILE", help="the auditor's key for it, from `audit sign`"
+                "--idempotency-key",
+                metavar="KEY",
+                help="an idempotency key; a retry with the same key keeps newer data",
+            )
+            command.add_argument("--receipt", type=Path, metavar="FILE", help="write a signed receipt to this file")
+            command.add_argument(
+                "--key", dest="audit_key", metavar="FILE", help="the auditor's key for the receipt, from `audit sign`"
             )
         if verb in {"list", "show", "erase"}:
             add_json_option(command, "JSON Lines" if verb == "list" else "JSON")
         add_common_options(command)
-        add_runtime_option(command, "where it is")
+        add_runtime_option(command, "where the data is stored")
         command.set_defaults(run=_run, verb=verb)
 
 

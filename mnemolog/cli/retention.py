@@ -14,6 +14,7 @@ from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.retention_policy import add_policy_verbs
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_epilog, add_subcommand, add_verbs, bind_command
+from mnemolog.domain.plurals import format_count, make_singular
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
@@ -27,13 +28,13 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.settings.settings import Settings
 
 _PLACE_DESCRIPTIONS = {
-    unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
-    unpurged.REDIS: "server whose files may contain deleted rows until it rewrites them",
-    unpurged.MANIFEST: "file that may contain erased names, but no texts, until Kvrocks is restarted",
-    "facts": "erased values that Kafka's cleaner has not removed yet",
-    "commands": "commands, which contain their data, even if it was erased, until the topic's retention deletes them",
+    unpurged.VECTORS: ("index", "whose own log may contain erased vectors; the server removes them when it is idle"),
+    unpurged.REDIS: ("server", "whose files may contain deleted rows until they are rewritten"),
+    unpurged.MANIFEST: ("file", "that may contain erased names, but no texts, until Kvrocks is restarted"),
+    "facts": ("erased value", "that Kafka's cleaner has not removed yet"),
+    "commands": ("command", "that may contain erased data until the topic's retention period ends"),
 }
-_QDRANT_DESCRIPTIONS = {unpurged.VECTORS: "erased points that stay in Qdrant until a `vectors` worker removes them"}
+_QDRANT_DESCRIPTIONS = {unpurged.VECTORS: ("erased point", "in Qdrant that a `vectors` worker has not removed yet")}
 
 _SWEEP_EPILOG = """\
 The nightly sweep runs at `MNEMOLOG_RETENTION_AT`, in the time zone
@@ -44,11 +45,11 @@ lists what each night has erased.
 
 A sweep leaves three things:
 
-- the data of people under a legal hold, which a preview counts separately;
+- the data of users under a legal hold, which a preview counts separately;
 - the memories that were learned from expired messages;
 - the hashes by which an erased or expired message is recognised when a program
-  sends it again. They have no text, but are stored under the person's name. So
-  the person stays listed with 0 messages until `mnemolog people erase`.
+  sends it again. They have no text, but are stored under the user's name. So
+  the user stays listed with 0 messages until `mnemolog people erase`.
 """
 _STATUS_EPILOG = """\
 Once a folder is closed, no file contains erased data, because closing after an
@@ -90,17 +91,22 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
         sys.stdout.write(json.dumps(rows, indent=2) + "\n")
         return 0
     if not any(row["tenant"] for row in rows):
-        sys.stdout.write("nothing is hidden and waits for erasure\n")
+        sys.stdout.write("no hidden data is awaiting erasure\n")
     has_qdrant = settings.runtime == "kafka" and settings.qdrant
     descriptions = _PLACE_DESCRIPTIONS | (_QDRANT_DESCRIPTIONS if has_qdrant else {})
     for row in rows:
         since = f", the oldest since {row['since']}" if row["since"] else ""
         if row["kind"] == OPEN_ERASURE:
-            sys.stdout.write(f"{row['tenant']}: {row['count']} erasure at work, or behind a hold or a lag{since}\n")
+            sys.stdout.write(
+                f"{row['tenant']}: {format_count(row['count'], 'erasure')} in progress, "
+                f"or blocked by a legal hold or by lag{since}\n"
+            )
         elif row["tenant"]:
-            sys.stdout.write(f"{row['tenant']}: {row['count']} {row['kind']}, the oldest hidden since {row['since']}\n")
+            hidden = format_count(row["count"], row["kind"])
+            sys.stdout.write(f"{row['tenant']}: {hidden}, the oldest hidden since {row['since']}\n")
         else:
-            sys.stdout.write(f"{row['kind']}: {row['count']} {descriptions[row['kind']]}{since}\n")
+            noun, remark = descriptions[row["kind"]]
+            sys.stdout.write(f"{row['kind']}: {format_count(row['count'], noun)} {remark}{since}\n")
     return 0
 
 
@@ -134,7 +140,9 @@ async def retention(settings: Settings, options: argparse.Namespace) -> int:
             return await status(calls, settings, scan=options.log, as_json=options.json)
         as_of = None if options.as_of is None else instant("--as-of", options.as_of, until=True)
         if as_of is not None and as_of > now() and not options.dry_run:
-            message = "--as-of lies in the future: nothing can be deleted before its time; add --dry-run to count"
+            message = (
+                "--as-of is in the future, and data cannot be deleted before it expires; add --dry-run to count it"
+            )
             raise ServiceError(Reason.INVALID, message)
         time = None if as_of is None else to_text(as_of)
         request = {"as_of": time, "tenant": options.tenant, "dry_run": options.dry_run}
@@ -149,11 +157,12 @@ def _print_sweep(sweep: Sweep, *, as_json: bool) -> None:
         sys.stdout.write(json.dumps(sweep.model_dump(), indent=2) + "\n")
         return
     deleted = "would be deleted" if sweep.dry_run else "deleted"
-    refused = "are kept by a legal hold" if sweep.dry_run else "were held, already gone, or not due"
+    refused = "kept by a legal hold" if sweep.dry_run else "held, already gone, or not due"
     for rows, fate in ((sweep.records, deleted), (sweep.refused, refused)):
-        sys.stdout.writelines(f"{row.tenant}: {row.count} {row.category} {fate}\n" for row in rows)
+        for row in rows:
+            sys.stdout.write(f"{row.tenant}: {format_count(row.count, make_singular(row.category))} {fate}\n")
     if not sweep.records and not sweep.refused:
-        nothing = "no tenant's policy asks for anything to be deleted" if sweep.dry_run else "nothing was due"
+        nothing = "no tenant's policy requires any deletion" if sweep.dry_run else "nothing was due"
         sys.stdout.write(f"{nothing}\n")
 
 
@@ -161,11 +170,11 @@ def add_retention(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog retention`."""
     group = add_verbs(parser)
     add_policy_verbs(group)
-    sweep = add_subcommand(
-        group, "sweep", "delete now what has expired under the policies; the server does so every night"
+    sweep = add_subcommand(group, "sweep", "delete expired data now; the server does so every night")
+    sweep.add_argument(
+        "--as-of", metavar="T", help="sweep as of this time; a date includes the whole day (default: now)"
     )
-    sweep.add_argument("--as-of", metavar="T", help="sweep as of this time; a day is all of it (default: now)")
-    sweep.add_argument("--tenant", help="one tenant only")
+    sweep.add_argument("--tenant", help="only this tenant")
     sweep.add_argument("--dry-run", action="store_true", help="only count what would be deleted")
     add_epilog(sweep, _SWEEP_EPILOG)
 

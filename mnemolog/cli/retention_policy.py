@@ -16,6 +16,7 @@ from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.client import RetentionPolicy, RetentionPreview
 from mnemolog.client.requests import ClientRequest
 from mnemolog.client.retention import get_policy, preview_policy, set_policy
+from mnemolog.domain.plurals import format_count
 from mnemolog.service.models import dump_result
 from mnemolog.settings.settings import BadConfiguration, Settings
 
@@ -26,22 +27,22 @@ _T = TypeVar("_T")
 
 def add_policy_verbs(group: Subcommands) -> None:
     """Add `show` and `set`."""
-    show = add_subcommand(group, "show", "show for how many days a tenant's data is kept")
+    show = add_subcommand(group, "show", "show how long a tenant's data is kept")
     show.set_defaults(run=_show_policy)
-    change = add_subcommand(group, "set", "set for how many days a tenant's data is kept; the next sweep applies it")
+    change = add_subcommand(group, "set", "set how long a tenant's data is kept; the next sweep applies it")
     for name, category in _CATEGORIES.items():
         change.add_argument(
             f"--{name.replace('_', '-')}",
             type=_parse_days,
             default=argparse.SUPPRESS,
             metavar="DAYS",
-            help=f"keep {category} this long, or `{_FOREVER}` (default: as it is set)",
+            help=f"keep {category} this long, or `{_FOREVER}` (default: unchanged)",
         )
     change.add_argument("--dry-run", action="store_true", help="only count what this policy would delete now")
     change.set_defaults(run=_set_policy)
     for command in (show, change):
         add_connection_options(command)
-        add_runtime_option(command, "where the data is, unless a server is named")
+        add_runtime_option(command, "where the data is stored, unless a server is named")
 
 
 def _show_policy(settings: Settings, options: argparse.Namespace) -> int:
@@ -56,7 +57,7 @@ def _set_policy(settings: Settings, options: argparse.Namespace) -> int:
     elif days:
         _print_policy(_send(settings, options, set_policy(**days)), as_json=options.json)
     else:
-        message = "give --memory-days, --message-days or --usage-log-days"
+        message = "specify --memory-days, --message-days or --usage-log-days"
         raise BadConfiguration(message)
     return 0
 
@@ -70,7 +71,7 @@ def _send(settings: Settings, options: argparse.Namespace, request: ClientReques
         with open_memory(settings, options) as memory:
             return memory.send(request)
     if options.token:
-        message = "--token is for a server; name that with --to"
+        message = "--token requires a server; specify one with --to"
         raise BadConfiguration(message)
     tenant = options.tenant or find_only_tenant(settings)
 
@@ -96,7 +97,7 @@ def _print_policy(policy: RetentionPolicy, *, as_json: bool) -> None:
         return
     for name, category in _CATEGORIES.items():
         days = getattr(policy, name)
-        period = "for ever" if days is None else "for 1 day" if days == 1 else f"for {days} days"
+        period = "forever" if days is None else "for 1 day" if days == 1 else f"for {format_count(days, 'day')}"
         sys.stdout.write(f"{category} are kept {period}\n")
 
 
@@ -104,7 +105,7 @@ def _print_preview(preview: RetentionPreview, *, as_json: bool) -> None:
     if as_json:
         print_json(preview)
         return
-    counts = {"memories": preview.memories, "messages": preview.messages, "usage records": preview.usage_logs}
-    sys.stdout.writelines(f"{count} {category} would be deleted\n" for category, count in counts.items())
+    counts = {"memory": preview.memories, "message": preview.messages, "usage record": preview.usage_logs}
+    sys.stdout.writelines(f"{format_count(count, noun)} would be deleted\n" for noun, count in counts.items())
     if preview.held:
-        sys.stdout.write(f"{preview.held} more are kept by a legal hold\n")
+        sys.stdout.write(f"{format_count(preview.held, 'more item')} kept by a legal hold\n")

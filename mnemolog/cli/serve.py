@@ -25,14 +25,14 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog serve`."""
     add_common_options(parser)
     parser.add_argument("--host", help="the address to listen on (default 127.0.0.1)")
-    parser.add_argument("--port", help="the port to listen on (default 8080; 0 takes a free one)")
+    parser.add_argument("--port", help="the port to listen on (default 8080; 0 picks a free one)")
     parser.add_argument(
         "--no-auth",
         action="store_const",
         const=True,
         help="accept requests without credentials; for local development only",
     )
-    add_runtime_option(parser, "what it runs on")
+    add_runtime_option(parser, "the server's runtime")
     add_epilog(parser, _EPILOG)
     parser.set_defaults(run=_run_serve)
 

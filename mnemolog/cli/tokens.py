@@ -14,16 +14,22 @@ def add_tokens(parser: argparse.ArgumentParser) -> None:
     group = add_verbs(parser)
     create = add_subcommand(group, "create", "create an API token, and print it once")
     add_tenant_option(create, "the tenant whose data the token gives access to")
-    create.add_argument("--name", help="its id, shown as the author of its writes for ever: name a program, no person")
+    create.add_argument(
+        "--name", help="the token's id, permanently recorded as the author of its writes; name a program, not a user"
+    )
     create.add_argument(
         "--user",
-        help="limit the token to the data of this person; its sessions can still teach others, unless the server has"
-        " MNEMOLOG_CONFINE_TOKENS=true",
+        help="limit the token to the data of this user; its sessions can still add memories for other users, "
+        "unless the server has MNEMOLOG_CONFINE_TOKENS=true",
     )
-    add_role_option(create, ("program", "auditor", "admin", "eraser"), "that of --user (default without both: program)")
+    add_role_option(
+        create,
+        ("program", "auditor", "admin", "eraser"),
+        "access to the data of --user (default with neither option: program)",
+    )
     revoke = add_subcommand(group, "revoke", "revoke an API token")
     revoke.add_argument("id", help="the token's name or id, as `tokens list` shows it")
     revoke.add_argument("--tenant", help="the token's tenant, if several have one with this id")
-    listing = add_subcommand(group, "list", "the valid tokens, and when each was last used")
-    listing.add_argument("--user", help="only tokens of this person; without it, no names are shown")
+    listing = add_subcommand(group, "list", "list the valid tokens, and when each was last used")
+    listing.add_argument("--user", help="only tokens of this user; without it, no names are shown")
     add_credential_verbs(create, revoke, listing, "tokens")

@@ -14,11 +14,17 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 def add_update(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog update`."""
-    parser.add_argument("id", metavar="ID", help="the memory, as `list` and `search` print it")
-    parser.add_argument("text", nargs="?", metavar="TEXT", help="what it says from now on; - reads standard input")
-    parser.add_argument("--metadata", type=parse_object, metavar="JSON", help="an object that replaces its metadata")
-    parser.add_argument("--pinned", action=argparse.BooleanOptionalAction, help="put it into every context, or not")
-    parser.add_argument("--expected", type=parse_count, metavar="VERSION", help="refuse if it has another version")
+    parser.add_argument("id", metavar="ID", help="the memory's id, as `list` and `search` print it")
+    parser.add_argument("text", nargs="?", metavar="TEXT", help="the new text; - reads standard input")
+    parser.add_argument(
+        "--metadata", type=parse_object, metavar="JSON", help="a JSON object that replaces the metadata"
+    )
+    parser.add_argument(
+        "--pinned", action=argparse.BooleanOptionalAction, help="include the memory in every context, or unpin it"
+    )
+    parser.add_argument(
+        "--expected", type=parse_count, metavar="VERSION", help="fail unless the memory has this version"
+    )
     add_connection_options(parser)
     parser.set_defaults(run=run)
 
@@ -30,7 +36,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     """
     text = text_of(sys.stdin.buffer.read()) if options.text == "-" else options.text
     if text is None and options.metadata is None and options.pinned is None:
-        message = "say what changes: a text, --metadata, --pinned or --no-pinned"
+        message = "nothing to change: specify a text, --metadata, --pinned or --no-pinned"
         raise BadConfiguration(message)
     with open_existing(settings, options) as memory:
         entry = memory.update(

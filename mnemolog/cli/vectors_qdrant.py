@@ -49,7 +49,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
         if options.drop:
             return await _drop(client, new.collection, live_name)
         if live_name == new.collection.name:
-            sys.stdout.write(f"{new.embedder.model} is the current model already\n")
+            sys.stdout.write(f"{new.embedder.model} is already the current model\n")
             return 0
         current_model = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
         old = await _open_model(settings, current_model, client)
@@ -102,7 +102,7 @@ async def _drop(client: AsyncQdrantClient, collection: Collection, live_name: st
         message = f"{collection.model} is not the current model; run `mnemolog vectors migrate` without --drop first"
         raise Unavailable(message)
     dropped = await drop_others(client, collection)
-    sys.stdout.write("".join(f"{name} is dropped\n" for name in dropped) or "nothing is left to drop\n")
+    sys.stdout.write("".join(f"{name} was dropped\n" for name in dropped) or "nothing is left to drop\n")
     return 0
 
 

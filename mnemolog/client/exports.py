@@ -46,7 +46,7 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
             case ExportedMemory():
                 export.memories.append(item)
             case ExportedPerson():
-                message = "this is an export of mnemolog; read it with `mnemolog import` or `import_items`"
+                message = "this is a mnemolog export; read it with `mnemolog import` or `import_items`"
                 raise Malformed(message)
             case Skipped(count):
                 export.skipped += count

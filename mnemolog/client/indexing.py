@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from mnemolog.client.models import Json
 from mnemolog.client.requests import ClientRequest, Name, make_request
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 
 OnIndexed = Callable[[int, int], None]
@@ -37,8 +38,8 @@ class IndexWait:
             self._deadline = time.monotonic() + self._patience
         elif time.monotonic() >= self._deadline:
             message = (
-                f"{self._missing:,} texts are not indexed, and indexing made no progress for {self._patience:g}"
-                " seconds; look for errors of the embedding model or the index in the log, then wait again"
+                f"{format_count(self._missing, 'text')} not yet indexed, and indexing made no progress for "
+                f"{self._patience:g} seconds; check the log for embedding or index errors, then wait again"
             )
             raise Unavailable(message)
         self.total, self._missing = state["total"], state["missing"]

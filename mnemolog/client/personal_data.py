@@ -44,6 +44,6 @@ def get_receipt(identifier: Name) -> ClientRequest[Json]:
 def _parse_export(body: Json) -> Json:
     """Return the export without the fields that name other people, because it is handed to the person."""
     if similar := body.get("similar"):
-        message = "%d users have a similar name, and were not exported; `mnemolog people export` names them"
+        message = "users with a similar name were not exported (%d); `mnemolog people export` lists them"
         logging.getLogger(__name__).warning(message, len(similar))
     return {name: value for name, value in body.items() if name not in {"similar", "compared"}}

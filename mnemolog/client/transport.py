@@ -70,7 +70,7 @@ def merge_settings(settings: object, **arguments: str | None) -> Mapping[str, An
     """
     settings = {} if settings is None else settings
     if not isinstance(settings, Mapping):
-        message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
+        message = 'settings must be a mapping of names to values, such as {"grace_days": 365}'
         raise Invalid(message)
     overrides = {name: value for name, value in arguments.items() if value}
     return {**settings, **overrides} if overrides else settings
@@ -125,7 +125,7 @@ def _reject_folder_options(options: FolderOptions) -> None:
     """Raise Invalid for an option that a server would silently ignore."""
     if options.model or options.settings or options.exclusive:
         folder_arguments = ", ".join(["model", "exclusive", *(name for name in options.settings if name != "model")])
-        message = f"{folder_arguments} are for a folder: a server has its own models and settings"
+        message = f"{folder_arguments} can only be used with a folder: a server has its own models and settings"
         raise Invalid(message)
 
 
@@ -164,7 +164,7 @@ class FolderTransport:
         if tenant is not None and not (
             _TENANT.fullmatch(tenant) and tenant.isprintable() and len(tenant) <= _MAX_TENANT_CHARACTERS
         ):
-            message = f"a tenant is a name, or provider/subscriber, of at most {_MAX_TENANT_CHARACTERS} characters"
+            message = f"a tenant must be a name, or provider/subscriber, of at most {_MAX_TENANT_CHARACTERS} characters"
             raise Invalid(message)
         from mnemolog.settings.settings import BadConfiguration
 

@@ -104,5 +104,5 @@ def redis(settings: Settings) -> Client:
     try:
         return connect(settings.redis, **redis_options(settings))
     except ValueError as error:
-        message = f"MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0: {error}"
+        message = f"MNEMOLOG_REDIS must be a Redis URL, like redis://127.0.0.1:6379/0: {error}"
         raise BadConfiguration(message) from None

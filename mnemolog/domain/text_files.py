@@ -28,7 +28,7 @@ _NO_TEXT = {
     b"\x1f\x8b": "compressed with gzip: unpack it first",
     b"PK\x03\x04": "a zip archive or an Office document: save it as text first",
     b"%PDF": "a PDF: save it as text first",
-    b"SQLite format 3": "a database, no text",
+    b"SQLite format 3": "a database, not a text file",
 }
 _WIDE = {"utf-16", "utf-32"}
 _NO_CHARSETS = {
@@ -82,7 +82,7 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
         try:
             text = pending_return + decoder.decode(block or b"", final=block is None)
         except UnicodeError:
-            message = f"this begins like {name.upper()}, and is none"
+            message = f"the file looks like {name.upper()}, but cannot be decoded as {name.upper()}"
             raise Malformed(message) from None
 
         # A carriage return at the end of a block is held back, as its line feed may begin the next block.
@@ -96,12 +96,12 @@ def check_line(line: str, number: int) -> str:
         line.encode()
     except UnicodeEncodeError as error:
         message = (
-            f"line {number} is not UTF-8 at its character {error.start + 1}: it was saved in another encoding, such as"
-            " Windows-1252; save it as UTF-8"
+            f"line {number} is not UTF-8 at character {error.start + 1}: it was saved in another encoding, "
+            "such as Windows-1252; save it as UTF-8"
         )
         raise Malformed(message) from None
     if "\0" in line:
-        message = f"line {number} holds null characters: this is no text"
+        message = f"line {number} contains null characters: this is not a text file"
         raise Malformed(message)
     return line
 
@@ -114,7 +114,7 @@ def json_of(raw: bytes) -> Any:
     except json.JSONDecodeError as error:
         raise Malformed(explain_json_error(error)) from None
     except RecursionError:
-        message = "it is nested too deep"
+        message = "it is nested too deeply"
         raise Malformed(message) from None
 
 
@@ -123,13 +123,13 @@ def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
     character = error.doc[error.pos : error.pos + 1]
     cause = error.msg[:1].lower() + error.msg[1:]
     if character and character in "\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb":
-        cause = "a typographic quotation mark, as word processors make them; JSON has straight ones"
+        cause = "a typographic quotation mark; JSON requires straight quotes"
     elif character == "'":
-        cause = "a single quotation mark; JSON has double ones"
+        cause = "a single quotation mark; JSON requires double quotes"
     elif character and character in "]}" and error.doc[: error.pos].rstrip().endswith(","):
-        cause = "a comma before a closing bracket, where JSON has none"
+        cause = "a comma before a closing bracket, which JSON does not allow"
     elif not error.doc.strip():
-        cause = "nothing is there"
+        cause = "the input is empty"
     return f"no valid JSON in line {line + error.lineno - 1}, character {error.colno}: {cause}"
 
 

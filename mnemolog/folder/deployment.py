@@ -11,6 +11,7 @@ from functools import partial
 
 from mnemolog.audit.proof.slot_scan import Footprint
 from mnemolog.domain.codec import decode_outcome
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.ports.audit import StoredVectors, StoredViews
 from mnemolog.domain.ports.storage import Log, PointKind
 from mnemolog.domain.ports.usage import Usage
@@ -184,5 +185,5 @@ class FolderDeployment:
             if not accept:
                 await require_consistent_log(folder, bar.update)
             end = await replace_views(folder, bar.update)
-        sys.stdout.write(f"the views were filled again from {end} facts\n")
+        sys.stdout.write(f"the views were rebuilt from {format_count(end, 'fact')}\n")
         return 0

@@ -162,21 +162,21 @@ def operations() -> tuple[Operation, ...]:
         *GRANTING,
         *MCP,
         *OPENAI,
+        make_open_operation("/", "app_show_home", health.home, "The home page, with the server's status and links"),
         make_open_operation(
-            "/", "app_show_home", health.home, "A page for people: whether the server is ready, and where to go on"
+            "/health/live", "health_live", health.live, "Check that the process is running", health.Health
         ),
-        make_open_operation("/health/live", "health_live", health.live, "Whether the process runs", health.Health),
         make_open_operation(
-            "/health/ready", "health_ready", health.ready, "Whether requests can be answered", health.Health
+            "/health/ready", "health_ready", health.ready, "Check that the server is ready for requests", health.Health
         ),
         make_open_operation(
             "/metrics",
             "health_metrics",
             health.metrics,
-            "The process's metrics, for Prometheus, with a token of their own",
+            "Get the Prometheus metrics; requires the metrics token",
         ),
-        make_open_operation("/openapi.json", "app_show_document", show_document, "All routes, as OpenAPI"),
-        make_open_operation("/docs", "app_show_page", show_page, "All routes, as a page"),
+        make_open_operation("/openapi.json", "app_show_document", show_document, "Get the OpenAPI document"),
+        make_open_operation("/docs", "app_show_page", show_page, "Show the API reference"),
     )
     return table
 
@@ -289,7 +289,7 @@ class _Endpoint:
 
 
 def _answer_framework_error(path: str, error: HTTPException) -> Response:
-    details = {404: _explain_unknown_path(path), 405: "this path does not take this method"}
+    details = {404: _explain_unknown_path(path), 405: "this method is not allowed for this path"}
     detail = details.get(error.status_code, "the request cannot be served")
     return error_response(error.status_code, detail, path, headers=error.headers)
 

@@ -7,24 +7,24 @@ from collections.abc import Mapping
 from mnemolog.gateway.model_schemas import Schema
 
 _DESCRIPTIONS: Mapping[str, str] = {
-    "also": "further agents of the same person, whose data is recalled too",
+    "also": "additional agents of the same user, whose data is recalled too",
     "as_of": "a time or a day; the search then covers the memories of that time",
-    "budget": "the most tokens that the context may have",
+    "budget": "maximum number of tokens in the context",
     "created": "when it was said or became known, if that was earlier than now",
-    "include": "the kinds of things to recall",
-    "limit": "how many at most",
+    "include": "the kinds of items to recall",
+    "limit": "maximum number of results",
     "metadata": "a JSON object of your own, by which `where` can select it later",
     "mode": "what is compared: the meaning, the words, or both",
-    "prefer_user": "false counts the assistant's messages as much as the person's",
+    "prefer_user": "false counts the assistant's messages as much as the user's",
     "query": "the text to search for",
     "question": "a text, or a list of content parts",
     "recent": "how many earlier messages of this conversation the model gets",
-    "since": "a time or a day; only what is not older",
-    "skip_last": "so many of the conversation's last messages are left out, because a prompt has them anyway",
+    "since": "a time or a day; excludes anything older",
+    "skip_last": "number of the conversation's last messages to exclude, because the prompt already has them",
     "speaker": "the speaker's name",
-    "threshold": "the least similarity of meaning",
-    "title": "the conversation's title from now on",
-    "until": "a time or a day; only what is not newer",
+    "threshold": "minimum semantic similarity",
+    "title": "the conversation's new title",
+    "until": "a time or a day; excludes anything newer",
 }
 
 

@@ -41,9 +41,9 @@ code {{ font-size: 0.95em }}
 <p>Memory for AI agents.</p>
 {said}
 <ul>
-<li><a href="docs">What it answers</a>: every route, with its fields</li>
-<li><a href="openapi.json">The same for programs</a>, in OpenAPI</li>
-<li><a href="health/ready">Whether it is ready</a>, for programs</li>
+<li><a href="docs">API reference</a>: every route, with its fields</li>
+<li><a href="openapi.json">OpenAPI document</a>, for programs</li>
+<li><a href="health/ready">Readiness check</a>, for programs</li>
 </ul>
 <p>A credential is needed for the rest. On the server&rsquo;s machine <code>mnemolog tokens create</code> makes one.</p>
 </html>
@@ -72,9 +72,9 @@ async def home(call: Call) -> Response:
     reasons = await call.services.health.find_faults()
     faults_html = "".join(f"<li>{escape(component)}: {escape(reason)}</li>" for component, reason in reasons.items())
     status_html = (
-        f"<p>It runs, and is not ready yet:</p><ul>{faults_html}</ul>"
+        f"<p>The server is running, but is not ready yet:</p><ul>{faults_html}</ul>"
         if reasons
-        else "<p>It runs, and it is ready.</p>"
+        else "<p>The server is running and ready.</p>"
     )
     refresh_tag = '<meta http-equiv="refresh" content="2">' if reasons else ""
     return HTMLResponse(_HOME.format(again=refresh_tag, said=status_html), headers=CLOSED)
@@ -104,12 +104,12 @@ async def metrics(call: Call) -> Response:
     if settings.no_auth:
         refuse_foreign(call.request, any_host=settings.no_auth_anywhere)
     elif not has_metrics_token(settings.metrics_token, call.request.headers.get("authorization", "")):
-        detail = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names"
+        detail = "send 'Authorization: Bearer …' with the token from MNEMOLOG_METRICS_TOKEN"
         if not settings.metrics_token:
             detail = "the metrics cover all tenants, so they are disabled until MNEMOLOG_METRICS_TOKEN is set"
         raise Problem(Failure.UNAUTHENTICATED, detail, headers={"www-authenticate": "Bearer"})
     if call.gateway.metrics is None:
-        raise Problem(Failure.AWAY, "this server keeps no figures")
+        raise Problem(Failure.AWAY, "this server collects no metrics")
     return Response(await call.gateway.metrics(), media_type=_TEXT)
 
 

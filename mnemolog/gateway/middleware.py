@@ -114,7 +114,7 @@ class NormalizePath:
 
 
 _UNGATED_PATHS = ("/health/", "/metrics")
-_NOT_READY = "this gateway has not reached Kafka yet, so it cannot tell what is true; try again shortly"
+_NOT_READY = "this gateway has not reached Kafka yet, so its data may be stale; try again shortly"
 
 
 class ReadinessGate:

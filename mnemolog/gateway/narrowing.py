@@ -40,10 +40,10 @@ def narrow_to_user(ctx: Context, request: Request) -> None:
         (name,) = names
         user = unquote_to_bytes(name.encode("latin-1")).decode()
     except ValueError:
-        detail = "must be sent once, with the person's name in percent-encoded UTF-8"
+        detail = "must be sent once, with the user's name in percent-encoded UTF-8"
         raise invalid(detail, "header", "Mnemolog-User") from None
     if not user.strip():
-        detail = "must be the person's name, and not blank"
+        detail = "must be the user's name, and not blank"
         raise invalid(detail, "header", "Mnemolog-User")
     ctx.narrow(user)
 

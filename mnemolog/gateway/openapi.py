@@ -19,15 +19,15 @@ from mnemolog.service.errors import ProblemDetails
 _DESCRIPTION = f"""\
 Memory for AI agents. Send an API token as `Authorization: Bearer TOKEN`, and bodies as JSON.
 
-To keep a request to one person, put `{USER_PREFIX}` before the path of any route, and send the person's name \
+To keep a request to one user, put `{USER_PREFIX}` before the path of any route, and send the user's name \
 in the header `{USER_HEADER.title()}`, percent-encoded. The request then needs no `user`, \
-and other people's ids get 404.
+and other users' ids get 404.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}
 _PATH_PARAMETER = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
-_WRITE = Parameter("Idempotency-Key", "makes a repeat of this write safe for 24 hours", _TEXT, "header")
+_WRITE = Parameter("Idempotency-Key", "makes a retry of this write safe for 24 hours", _TEXT, "header")
 _WRITE_RESPONSE_HEADERS = {
     "Mnemolog-Command": {"description": "the id of the command", "schema": _TEXT},
     "Mnemolog-Position": {"description": "slot/epoch:offset, for reads elsewhere", "schema": _TEXT},
@@ -39,16 +39,16 @@ _STATUS_DESCRIPTIONS = {
     204: "Done",
     400: "The request is not valid",
     401: "The credential is missing or not valid",
-    429: "Too many requests of this tenant; `Retry-After` says how many seconds to wait",
+    429: "Too many requests from this tenant; `Retry-After` says how many seconds to wait",
     403: "Not allowed",
     404: "Not found",
-    409: "In conflict with the present state; the text says why",
+    409: "Conflicts with the current state; the message says why",
     415: "The media type is not one of those listed",
     422: "The request is not valid",
-    500: "Not available, or the outcome is not known in time; the text says what to do",
-    502: "The model is away, refuses the operator's key, or has not finished in time",
+    500: "Unavailable or timed out; the message says what to do",
+    502: "The model is unreachable, rejected the operator's key, or timed out",
     503: "Not available now; try again",
-    504: "The outcome is not known in time; the text says what to do",
+    504: "Timed out with an unknown outcome; the message says what to do",
 }
 
 

@@ -31,7 +31,7 @@ class Refused(MnemologError):
         problem: dict[str, str] = {}
         with suppress(ValueError, TypeError):
             problem.update(json.loads(reply.body))
-        super().__init__(problem.get("detail") or f"the answer has the status {reply.status}")
+        super().__init__(problem.get("detail") or f"the server returned status {reply.status}")
         self.reason = problem.get("reason")
         self.is_temporary = reply.status in _BUSY_STATUSES
 

@@ -34,22 +34,24 @@ def add_hook_options(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hook`, which `mnemolog hooks install` passes on."""
     location = parser.add_mutually_exclusive_group()
     location.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
-    location.add_argument("--to", metavar="URL", help="a server; its token is in --token-file or MNEMOLOG_TOKEN")
-    parser.add_argument("--token-file", metavar="FILE", help="a file with the server's token; each hook reads it anew")
+    location.add_argument(
+        "--to", metavar="URL", help="the server's URL; its token is in --token-file or MNEMOLOG_TOKEN"
+    )
+    parser.add_argument("--token-file", metavar="FILE", help="a file with the server's token; read on every hook call")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
-    parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--user", help="the user (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
     parser.add_argument(
         "--budget",
         type=_parse_count,
         metavar="TOKENS",
-        help=f"the most that is added to a prompt or a start, with the pinned rules (default {BUDGET_TOKENS})",
+        help=f"maximum tokens added to a prompt or session start, including pinned rules (default {BUDGET_TOKENS})",
     )
     parser.add_argument(
         "--timeout",
         type=_parse_count,
         metavar="SECONDS",
-        help=f"how long the coding agent waits for a hook (default {TIMEOUT_SECONDS})",
+        help=f"seconds that the coding agent waits for a hook (default {TIMEOUT_SECONDS})",
     )
 
 

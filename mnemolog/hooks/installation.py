@@ -82,7 +82,7 @@ def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
     words = [program.as_posix()] if is_script else [Path(sys.executable).as_posix(), "-P", "-m", "mnemolog.runtime.cli"]
     command = join_words([*words, "hook", *arguments], shell or (POWERSHELL if WINDOWS else SH))
     if re.search("[\ud800-\udfff]", command):
-        message = f"an agent's settings cannot hold a path that is not UTF-8: {command!a}; rename that folder"
+        message = f"an agent's settings cannot contain a path that is not UTF-8: {command!a}; rename that folder"
         raise MnemologError(message)
     return command
 
@@ -163,14 +163,14 @@ def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
         _check_shape(settings)
     except (ValueError, RecursionError) as error:
         advice = _ADVICE.get(type(error), "")
-        message = f"{path} is left as it is, because it cannot be parsed: {error}{advice}"
+        message = f"{path} was not changed, because it cannot be parsed: {error}{advice}"
         raise MnemologError(message) from None
     return text, settings
 
 
 def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(members := dict(pairs)) < len(pairs):
-        message = "an object has the same name twice"
+        message = "an object has a duplicate key"
         raise ValueError(message)
     return members
 

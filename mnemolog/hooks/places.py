@@ -33,7 +33,7 @@ def read_token(file: str | None, memory: Path | str) -> str | None:
     if not file:
         return None
     if isinstance(memory, Path):
-        message = "--token-file is for a server: name it with --to"
+        message = "--token-file requires a server: specify one with --to"
         raise MnemologError(message)
     from mnemolog.domain.text_files import text_of
 
@@ -41,11 +41,11 @@ def read_token(file: str | None, memory: Path | str) -> str | None:
         token = text_of(Path(file).expanduser().read_bytes()).strip()
     except (OSError, Malformed) as error:
         message = (
-            f"the token's file {file} cannot be read: {error.strerror if isinstance(error, OSError) else error}; check"
-            " --token-file"
+            f"the token file {file} cannot be read: {error.strerror if isinstance(error, OSError) else error}; "
+            "check --token-file"
         )
         raise MnemologError(message) from None
     if not re.fullmatch(r"[\w.~+/-]+=*", token, re.ASCII):
-        message = f"{file} must have a token and nothing else"
+        message = f"{file} must contain only a token"
         raise MnemologError(message)
     return token

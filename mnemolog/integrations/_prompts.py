@@ -69,7 +69,9 @@ class SteadyContext:
         if self.context is None or not all(item in fresh.items for item in self.context.items):
             self.context = fresh
             if fresh.pinned_omitted:
-                _log.warning("%d pinned memories do not fit into the context; raise `budget`", fresh.pinned_omitted)
+                _log.warning(
+                    "the context has no room for %d of the pinned memories; raise `budget`", fresh.pinned_omitted
+                )
         digest = hashlib.sha256("".join([self.context.text, *sorted(hidden_ids)]).encode()).hexdigest()[:16]
         if digest != self.digest:
             self.digest = digest

@@ -40,7 +40,7 @@ class Metrics:
         """Create all metrics, so that each is shown from the start."""
         self.registry = registry = CollectorRegistry()
         ProcessCollector(registry=registry)
-        info = Gauge("mnemolog_info", "1, with the version that runs.", ["version"], registry=registry)
+        info = Gauge("mnemolog_info", "Always 1, labelled with the running version.", ["version"], registry=registry)
         info.labels(read_version()).set(1)
 
         # ---- deciding
@@ -57,7 +57,7 @@ class Metrics:
             "mnemolog_dead_letters", "Dead letters, except for version conflicts and legal holds.", registry=registry
         )
         self.strays = Counter(
-            "mnemolog_stray_records", "Records of the fact topic that projectors passed over.", registry=registry
+            "mnemolog_stray_records", "Records of the fact topic that projectors skipped.", registry=registry
         )
         self.facts = Counter("mnemolog_facts", "Facts committed.", registry=registry)
         self.transactions = Histogram(
@@ -106,7 +106,7 @@ class Metrics:
             registry=registry,
         )
         self._routes: dict[tuple[str, str, int], tuple[Counter, Histogram]] = {}
-        self.under_way = Gauge("mnemolog_http_requests_under_way", "HTTP requests not answered yet.", registry=registry)
+        self.under_way = Gauge("mnemolog_http_requests_under_way", "HTTP requests in flight.", registry=registry)
         self.searches = Histogram(
             "mnemolog_search_seconds",
             "Time to search, waiting for the scope included, by result: found, refused.",
@@ -115,10 +115,10 @@ class Metrics:
             registry=registry,
         )
         self.search_cache = Gauge(
-            "mnemolog_search_cache_bytes", "Memory that holds the indexes of people searched lately.", registry=registry
+            "mnemolog_search_cache_bytes", "Memory used by the indexes of recently searched users.", registry=registry
         )
         self.message_backlog = Gauge(
-            "mnemolog_messages_unembedded", "Messages that this process is still going to embed.", registry=registry
+            "mnemolog_messages_unembedded", "Messages waiting to be embedded by this process.", registry=registry
         )
 
         # ---- the chat route
@@ -152,24 +152,24 @@ class Metrics:
         )
         self.retained = Counter(
             "mnemolog_retention_proposals",
-            "What retention proposed, by category and result: done, refused.",
+            "Actions proposed by retention, by category and result: done, refused.",
             ["category", "result"],
             registry=registry,
         )
         self.swept = Gauge(
             "mnemolog_retention_swept_as_of_seconds",
-            "The instant (Unix time) as of which the last nightly sweep was done.",
+            "Cutoff of the last completed nightly sweep, in Unix time.",
             registry=registry,
         )
         self.not_gone = Gauge(
             "mnemolog_erased_not_gone",
-            "Erased for every reader and not yet gone physically, by place.",
+            "Erased items that are not yet physically purged, by place.",
             ["place"],
             registry=registry,
         )
         self.not_gone_age = Gauge(
             "mnemolog_erased_not_gone_seconds",
-            "How old the oldest of that is, by place; 0 where nothing waits.",
+            "Age of the oldest unpurged item, by place; 0 if there is none.",
             ["place"],
             registry=registry,
         )
@@ -182,7 +182,7 @@ class Metrics:
         self.used = Counter("mnemolog_usage_recorded", "Reads counted in the usage log.", registry=registry)
         self.unused = Counter(
             "mnemolog_usage_dropped",
-            "Reads that the usage log had no room for while it could not be written.",
+            "Reads dropped from the usage log's buffer while the log could not be written.",
             registry=registry,
         )
 

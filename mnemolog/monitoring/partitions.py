@@ -149,10 +149,10 @@ class PartitionMetrics:
     def __init__(self) -> None:
         """Create the metrics."""
         self.registry = registry = CollectorRegistry()
-        self._shares = Gauge("mnemolog_partitions", "Partitions in this process's share.", ["role"], registry=registry)
+        self._shares = Gauge("mnemolog_partitions", "Partitions assigned to this process.", ["role"], registry=registry)
         self._changed_settings = Gauge(
             "mnemolog_topic_settings_changed",
-            "Settings of a role's topics that have departed from the declared ones since its start.",
+            "Settings of a role's topics that have drifted from the declared ones since its start.",
             ["role"],
             registry=registry,
         )
@@ -163,16 +163,22 @@ class PartitionMetrics:
             registry=registry,
         )
         self._working = Gauge(
-            "mnemolog_partition_works", "1 while it is worked on, else 0.", _LABELS, registry=registry
+            "mnemolog_partition_works",
+            "1 while the partition is being processed, otherwise 0.",
+            _LABELS,
+            registry=registry,
         )
         self._gaps = Gauge(
             "mnemolog_gap_records",
-            "Offsets of its topic not taken yet: of commands for the sequencer, of facts for projector and vectors.",
+            "Consumer lag in offsets: commands for the sequencer, facts for projector and vectors.",
             _LABELS,
             registry=registry,
         )
         self._lags = Gauge(
-            "mnemolog_lag_seconds", "How old what it shows is: 0 at the topic's end.", _LABELS, registry=registry
+            "mnemolog_lag_seconds",
+            "How far the partition is behind in time; 0 at the end of the topic.",
+            _LABELS,
+            registry=registry,
         )
 
     def show_changed_settings(self, watcher: TopicWatcher) -> None:

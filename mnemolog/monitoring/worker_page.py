@@ -83,7 +83,7 @@ class Health:
     async def _answer_metrics(self, request: web.Request) -> web.Response:
         """Return the metrics in Prometheus' text format, if the request has the token for them."""
         if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
-            message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"
+            message = "send 'Authorization: Bearer …' with the token from MNEMOLOG_METRICS_TOKEN\n"
             return web.Response(text=message, status=401, headers={"WWW-Authenticate": "Bearer"})
         body = await page(self._metrics, self._roles, self._watchers)
         return web.Response(body=body, headers={"Content-Type": MEDIA_TYPE})

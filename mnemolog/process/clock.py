@@ -75,13 +75,13 @@ def check_clock_against_log(now: int, last: int) -> str:
     """Return a warning if `now` is far from the log's `last` timestamp (both in µs); otherwise an empty string."""
     if last - now >= FAR:
         return (
-            f"the log has gone ahead: its last entry is of {to_text(last)}, and the clock says {to_text(now)}. New"
-            " entries are dated by the clock, but never before the newest one of the same person; if the clock is"
-            " wrong, stop the server and set it"
+            f"the log is ahead of the clock: its last entry is dated {to_text(last)}, "
+            f"and the clock says {to_text(now)}. New entries are dated by the clock, "
+            "but never before the newest one of the same user; if the clock is wrong, stop the server and set it"
         )
     if last and now - last >= LONG:
         return (
-            f"the log's last entry is of {to_text(last)}, and the clock says {to_text(now)}: if it is ahead, stop the"
-            " server and set it before anything is written"
+            f"the log's last entry is dated {to_text(last)}, and the clock says {to_text(now)}: "
+            "if the clock is ahead, stop the server and set it before anything is written"
         )
     return ""

@@ -51,4 +51,4 @@ def explain_missing_module(missing: ModuleNotFoundError, *, worker: bool = False
         return None
     if worker and library in _SHARED:
         extra = "workers"
-    return f'{library} is not installed, which this needs: pip install ".[{extra}]" in a checkout of mnemolog'
+    return f'{library} is not installed, but is required: pip install ".[{extra}]" in a checkout of mnemolog'

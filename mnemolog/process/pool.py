@@ -78,9 +78,7 @@ def processes(jobs: int, on_progress: OnProgress) -> Iterator[Processes]:
                 pool.submit(begin)
             yield Processes(pool, manager.Queue(), on_progress)
     except BrokenProcessPool as error:
-        message = (
-            "one of its processes was killed, perhaps because there was too little memory; try again with --jobs 1"
-        )
+        message = "a worker process was killed, perhaps because it ran out of memory; try again with --jobs 1"
         raise Unavailable(message) from error
 
 

@@ -109,5 +109,5 @@ async def _enforce_deadline(deadline: float) -> AsyncIterator[None]:
         message = "the model did not finish within MNEMOLOG_CHAT_WAIT seconds; retry, or raise that setting"
         raise ModelFailure(message) from None
     except httpx2.HTTPError as error:
-        message = f"the model's response broke off ({type(error).__name__}); retry the request"
+        message = f"the model's response was interrupted ({type(error).__name__}); retry the request"
         raise ModelFailure(message) from None

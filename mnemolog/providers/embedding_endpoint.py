@@ -140,8 +140,8 @@ class EndpointEmbedder:
         self.dimension = len(run_steps(self._probe(_Call(self._outcomes))))
         if settings.embed_dimensions not in {0, self.dimension}:
             message = (
-                f"{settings.model} ignores MNEMOLOG_EMBED_DIMENSIONS: its vectors have {self.dimension} numbers; unset"
-                " that variable"
+                f"{settings.model} ignores MNEMOLOG_EMBED_DIMENSIONS: its vectors have {self.dimension} dimensions; "
+                "unset that variable"
             )
             raise BadConfiguration(message)
 
@@ -210,7 +210,7 @@ class EndpointEmbedder:
             message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
             if not call.is_query:
                 raise TextRefused(message)
-            _log.warning("a query is searched by its words only, because %s", message)
+            _log.warning("falling back to keyword search, because %s", message)
             call.vectors[window] = np.zeros(self.dimension, np.float32)
 
     def _probe(self, call: _Call) -> _Paused[Matrix]:
@@ -248,7 +248,12 @@ class EndpointEmbedder:
         if self._limits_in_a_row:  # Waiting has not helped, so the batch may be larger than the whole quota.
             self._batch_windows = max(len(batch) // 2, 1)
         reason = self._explain(reply, [window.text for window in batch])
-        _log.log(logging.WARNING if self._limits_in_a_row else logging.INFO, "embedding waits %g s: %s", delay, reason)
+        _log.log(
+            logging.WARNING if self._limits_in_a_row else logging.INFO,
+            "embedding is paused for %g s: %s",
+            delay,
+            reason,
+        )
         self._limits_in_a_row += 1
         self._limited_until = time.monotonic() + delay
         return None
@@ -292,7 +297,7 @@ class EndpointEmbedder:
 
     def _explain(self, reply: EndpointReply, texts: Sequence[str]) -> str:
         if reply.status < HTTPStatus.MULTIPLE_CHOICES:
-            return f"it does not answer with one vector of {self._settings.model} for each text"
+            return f"it did not return one vector of {self._settings.model} for each text"
         return self._endpoint.explain(reply, texts)
 
 

@@ -160,7 +160,7 @@ def _export(model: str, models: Path) -> None:
     if reason is None:
         if find_spec("sentence_transformers") is None:
             raise ModuleNotFoundError(name="sentence_transformers")
-        _log.info("the embedding model %s is exported, once on this machine; searches wait for it", model)
+        _log.info("exporting the embedding model %s, once on this machine; searches wait until it is done", model)
         command = [sys.executable, "-m", "mnemolog.runtime.cli", "models", "export", "--attached"]
         with subprocess.Popen(  # noqa: S603 -- our own command
             [*command, "--model", model, "--models", str(models)],
@@ -172,7 +172,7 @@ def _export(model: str, models: Path) -> None:
         ) as process:  # not `communicate`, which would close the pipe and end the process
             *warnings, last = (process.stdout.read() if process.stdout else "").strip().split("\n")
             if process.wait():
-                reason = last or f"its export ended with {process.returncode}"
+                reason = last or f"its export exited with code {process.returncode}"
         for warning in warnings:
             _log.warning("%s", warning)
     if reason is not None:

@@ -119,7 +119,7 @@ class ModelEndpoint:
         """Return the endpoint's reason for a refusal, without the parts that quote `texts` or the key."""
         secrets = [secret for text in (*texts, self._key) if (secret := " ".join(text.split()))]
         error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
-        parts = [f"it answers with the status {reply.status}"]
+        parts = [f"it returned status {reply.status}"]
         for name in ("code", "type", "param", "message"):
             # A validation error continues with the whole request as JSON, which is cut off.
             detail = " ".join(str(error.get(name) or "").partition("{")[0].split())[:_REASON_CHARACTERS]
@@ -150,7 +150,10 @@ class ModelEndpoint:
             reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
             raise NoReply(reason, reached=True, timed_out=True) from None
         except (httpx2.HTTPError, ValueError) as error:  # `http_client.check_size` raises the ValueError.
-            reason = f"its answer broke off, or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
+            reason = (
+                "its response was interrupted, "
+                f"or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
+            )
             raise NoReply(reason, reached=True) from None
 
 

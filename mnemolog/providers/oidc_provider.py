@@ -97,7 +97,7 @@ class IssuerProvider:
 def _report_unavailable(error: Exception) -> Unavailable:
     """Log why nobody can sign in at the issuer, and return the error to raise."""
     _log.warning(
-        "nobody can sign in at the issuer: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can reach it", error
+        "sign-in at the issuer is unavailable: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can reach it", error
     )
     return Unavailable()
 
@@ -106,7 +106,9 @@ async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapp
     """Fetch the issuer's discovery document. Raises OSError, ValueError."""
     description = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
     if description.get("issuer") != settings.oidc_issuer:
-        message = f"the issuer describes itself as {description.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
+        message = (
+            f"the issuer describes itself as {description.get('issuer')!r}, which does not match MNEMOLOG_OIDC_ISSUER"
+        )
         raise ValueError(message)
     return description
 

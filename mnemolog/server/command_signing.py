@@ -28,8 +28,8 @@ _SEED_BYTES = 32
 _HOUR = 3_600 * SECOND
 _MAX_CACHED_GRANTS = 4_096
 NO_AUTHORITY = (
-    "MNEMOLOG_AUTHORITY_KEY is not set, and without it nothing can be granted or signed here; `mnemolog keys authority`"
-    " makes one, whose public half MNEMOLOG_AUTHORITIES names"
+    "MNEMOLOG_AUTHORITY_KEY is not set, and without it nothing can be granted or signed here; "
+    "`mnemolog keys authority` creates one; add its public key to MNEMOLOG_AUTHORITIES"
 )
 
 

@@ -46,7 +46,8 @@ class Links:
             )
         except OSError as error:
             message = (
-                f"no link can be made in {self._folder}: {error.strerror}; check the folder's owner and free space"
+                f"cannot create a console link in {self._folder}: {error.strerror}; "
+                "check the folder's owner and free space"
             )
             raise Unavailable(message) from error
         return f"{url}/console#once={code}"

@@ -33,7 +33,7 @@ from mnemolog.service.sharing import Sharing
 from mnemolog.service.teaching import Teaching
 
 _RESERVED_NAME = "programs store memory spaces or sessions under names like this user's; give the user another name"
-_FOR_OPERATORS = "a credential or a call for one person cannot do this; use a credential that is for no user"
+_FOR_OPERATORS = "a credential or a call for one user cannot do this; use a credential that is not restricted to a user"
 
 _Changes = Mapping[int, Mapping[str, Any]]
 """The fields to replace in the models of a command, by each model's identity."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
@@ -36,9 +37,11 @@ class Health(UseCases):
             return {}
         report: Json = {"whole": None if integrity.whole is None else to_text(integrity.whole)}
         if integrity.facts:
-            report["differs"] = f"The log was edited or damaged, in places: {integrity.facts}."
-            report["advice"] = "Run `mnemolog audit verify`, which names them, and restore a backup from before."
+            report["differs"] = f"The log was edited or damaged in {format_count(integrity.facts, 'place')}."
+            report["advice"] = "Run `mnemolog audit verify`, which lists the damage, and restore an earlier backup."
         elif integrity.views:
-            report["differs"] = f"What reads show was edited or damaged in the database, in places: {integrity.views}."
+            report["differs"] = (
+                f"The views in the database were edited or damaged in {format_count(integrity.views, 'place')}."
+            )
             report["advice"] = integrity.mend
         return report

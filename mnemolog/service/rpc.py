@@ -18,7 +18,7 @@ from mnemolog.service.services import Services
 
 logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
 _AWAY = "a store or worker is unreachable, rebuilding or lagging; try again shortly"
-_EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
+_EDITED = "some of this data was edited in the database directly, and is not shown; /health/ready says what to do"
 
 
 class RpcReply(NamedTuple):

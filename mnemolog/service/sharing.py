@@ -15,7 +15,9 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import invalid_argument
 
-NO_CONVERSATIONS = f"{SHARED} has only memories, so that no conversation can teach everybody; name the person who talks"
+NO_CONVERSATIONS = (
+    f"{SHARED} has only memories, so that no conversation can affect all users; name the user who is speaking"
+)
 _log = logging.getLogger("mnemolog.service.sharing")
 _T = TypeVar("_T")
 
@@ -36,7 +38,7 @@ class Sharing:
         """Log a warning, once, if a write is meant for everybody but reaches nobody."""
         if user == SHARED and not self._has_warned and not self.is_on():
             self._has_warned = True
-            _log.warning("the memories of %s reach nobody until MNEMOLOG_SHARED=true is set", SHARED)
+            _log.warning("the memories of %s are not recalled until MNEMOLOG_SHARED=true is set", SHARED)
 
     async def read_sources(
         self, read: Callable[[Collection[str]], Awaitable[_T]], ids: Collection[str], answer_ids: Collection[str]

@@ -22,8 +22,8 @@ from mnemolog.service.errors import Failure, ServiceError, not_found_error
 
 _log = logging.getLogger("mnemolog.service.teaching")
 _TEACHES_ANOTHER = (
-    f"a session with {EXTRACTION} teaches its participant, and this credential or call is for another person; name that"
-    " person as the participant, leave out the strategy, or use a program's credential"
+    f"a session with {EXTRACTION} adds memories for its participant, and this credential or call is for another "
+    "user; name that user as the participant, leave out the strategy, or use a program's credential"
 )
 _SessionWrite = (
     commands.CreateSession | commands.UpdateSession | commands.AppendEvents | commands.UpdateEvents | ImportSpace
@@ -56,8 +56,9 @@ class Teaching:
                 raise ServiceError(Failure.FORBIDDEN, _TEACHES_ANOTHER)
             self._warned.add(token)
             _log.warning(
-                "%s of the tenant %s is for one user, but has a session that teaches another person; if end users hold"
-                " such tokens, set MNEMOLOG_CONFINE_TOKENS=true, and give programs tokens without --user",
+                "%s of the tenant %s is for one user, but has a session that adds memories for another user; "
+                "if end users hold such tokens, set MNEMOLOG_CONFINE_TOKENS=true, "
+                "and give programs tokens without --user",
                 principal.actor,
                 principal.tenant,
             )

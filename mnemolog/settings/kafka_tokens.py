@@ -45,7 +45,7 @@ class TokenCache:
                 else:
                     self._renew_at, self._expires_at = now + lifetime * _RENEWAL_SHARE, now + lifetime
             if now >= self._expires_at:
-                message = f"there is no token for Kafka: {self._failure}"
+                message = f"cannot get a token for Kafka: {self._failure}"
                 raise Unavailable(message)
             return self._token
 
@@ -104,11 +104,11 @@ def request_token(settings: Settings) -> tuple[str, float]:
         if response.is_success:
             answer = response.json()
             return str(answer["access_token"]), float(answer.get("expires_in") or _DEFAULT_LIFETIME_SECONDS)
-        reason = f"answers {response.status_code}; check MNEMOLOG_KAFKA_USER, _PASSWORD and _OAUTH_SCOPE"
+        reason = f"returned {response.status_code}; check MNEMOLOG_KAFKA_USER, _PASSWORD and _OAUTH_SCOPE"
     except httpx2.HTTPError as error:
         reason = f"cannot be reached: {error!r}; check that URL and the network"
     except (ValueError, KeyError, TypeError):
-        reason = "answers without an access_token; it must be the provider's token endpoint"
+        reason = "returned no access_token; it must be the provider's token endpoint"
     message = f"MNEMOLOG_KAFKA_OAUTH_URL {reason}"
     raise Unavailable(message)
 

@@ -119,7 +119,7 @@ def _list_input_names(torch_model: Any) -> list[str]:
         message = "it wraps texts into a chat template"
         raise UnexportableError(message)
     if any(getattr(module, "include_prompt", True) is False for module in torch_model):
-        message = "it leaves its prompt out when it pools"
+        message = "it excludes its prompt from pooling"
         raise UnexportableError(message)
 
     input_names = list(torch_model.tokenizer.model_input_names)
@@ -206,8 +206,9 @@ def _verify(exported: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None
         # The comparison is negated so that NaN fails, too.
         if not distances[worst] <= CLOSE:
             message = (
-                f"its export gives other vectors: for a text of {len(texts[worst])} characters the cosine with the"
-                f" original is {float(vectors[worst] @ expected[worst]):.7f}, {distances[worst]:.1e} apart"
+                "the exported model differs from the original: "
+                f"cosine {float(vectors[worst] @ expected[worst]):.7f} and distance {distances[worst]:.1e} for a "
+                f"text of {len(texts[worst])} characters"
             )
             raise UnexportableError(message)
 

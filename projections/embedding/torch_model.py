@@ -69,13 +69,13 @@ class SentenceTransformerEmbedder:
         except ValueError as error:
             if "trust_remote_code" not in str(error):
                 raise
-            message = f"{model} brings code of its own, which mnemolog does not run: choose another model"
+            message = f"{model} requires custom code, which mnemolog does not run: choose another model"
             raise ForeignCodeError(message) from error
 
         if self._model.prompts.get("query") != self._model.prompts.get("document"):
             _log.warning(
-                "the embedding model %s wants one prefix for queries and another for texts, which get the same here: it"
-                " will find less than it could; docs/guide/models.md says which models fit",
+                "the embedding model %s expects different prefixes for queries and texts, "
+                "but gets the same for both, which lowers recall; docs/guide/models.md says which models fit",
                 model,
             )
 

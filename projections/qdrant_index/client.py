@@ -95,15 +95,15 @@ def translate_errors() -> Iterator[None]:
         if error.status_code == HTTPStatus.NOT_FOUND:
             raise CollectionMissing(_describe_missing(detail)) from error
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-            message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with the right to write: {detail}"
+            message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with write access: {detail}"
             raise Unavailable(message) from error
-        message = f"Qdrant answers {error.status_code}: {detail}"
+        message = f"Qdrant returned {error.status_code}: {detail}"
         raise Unavailable(message) from error
     except ResponseHandlingException as error:
         message = f"Qdrant does not answer: {str(error.source) or type(error.source).__name__}"
         raise Unavailable(message) from error
     except QdrantException as error:
-        message = f"Qdrant answers: {error}"
+        message = f"Qdrant returned an error: {error}"
         raise Unavailable(message) from error
     except ValueError as error:  # how the client's local mode reports a missing collection
         if "not found" not in str(error):
@@ -136,7 +136,7 @@ async def upsert(client: AsyncQdrantClient, collection: Collection, writes: Sequ
         except UnexpectedResponse as error:
             if not _is_full(error):
                 raise
-            message = f"Qdrant accepts no new points, so only erasures go on: {_read_detail(error)}"
+            message = f"Qdrant accepts no new points, so only erasures continue: {_read_detail(error)}"
             raise IndexFull(message) from error
 
     for result in results:
@@ -189,7 +189,7 @@ async def ensure(client: AsyncQdrantClient, collection: Collection) -> None:
         active_name = await resolve_alias(client, collection)
         if active_name not in {None, collection.name} and not await client.collection_exists(collection.name):
             message = (
-                f"Qdrant's {collection.alias} points to {active_name}, which has another embedding model than "
+                f"Qdrant's {collection.alias} points to {active_name}, which has a different embedding model than "
                 f"{collection.model}: give every worker and gateway the same MNEMOLOG_MODEL, "
                 "or run `mnemolog vectors migrate`"
             )

@@ -100,8 +100,9 @@ class StoreCapacity:
         if await self.measure_room() > 0 or self._usage is None:
             return ""
         return (
-            f"the state store is full ({self._usage.ratio:.0%} of {_LIMIT_NAMES[self._usage.resource]} is used):"
-            " nothing is added until data is erased or the store is enlarged; reads, erasures and revocations go on"
+            f"the state store is full ({self._usage.ratio:.0%} of {_LIMIT_NAMES[self._usage.resource]} is used): "
+            "nothing is added until data is erased or the store is enlarged; reads, "
+            "erasures and revocations still work"
         )
 
     async def require_room(self) -> None:

@@ -71,7 +71,9 @@ class AbandonedViews:
         self._behind_since = {views: self._behind_since.get(views, now) for views in behind}
         due = [names for (names, _), since in self._behind_since.items() if now - since >= ABANDONED_SECONDS]
         for names in due:
-            _log.info("partition %d: nobody updates the views of an earlier release; deleting them", self._partition)
+            _log.info(
+                "partition %d: the views of an earlier release are no longer updated; deleting them", self._partition
+            )
             await self._views.drop(names)
         return bool(due)
 

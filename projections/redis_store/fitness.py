@@ -15,6 +15,7 @@ import time
 
 from redis.exceptions import ResponseError
 
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script
 from mnemolog.projections.redis_store.kvrocks import require_safe_settings
@@ -92,7 +93,10 @@ def explain_eviction(info: dict[str, str]) -> str:
         return ""
     evicted_count = int(info.get("evicted_keys", 0))
     rebuild_advice = (
-        f"; it has already evicted {evicted_count} keys, so run mnemolog projections rebuild afterwards"
+        (
+            f"; it has already evicted {format_count(evicted_count, 'key')}, "
+            "so run mnemolog projections rebuild afterwards"
+        )
         if evicted_count
         else ""
     )

@@ -24,7 +24,7 @@ _POLL_SECONDS = 0.2
 _LONGEST_KEY = 4_096
 
 _ARCHIVE = "erased data would stay in old write-ahead logs; also delete the files in db/archive"
-_PARTIAL_BATCH = "a batch could be stored in part"
+_PARTIAL_BATCH = "a batch could be partially stored"
 REQUIRED_SETTINGS = {
     "rocksdb.wal_ttl_seconds": ("0", _ARCHIVE),
     "rocksdb.wal_size_limit_mb": ("0", _ARCHIVE),
@@ -35,7 +35,7 @@ REQUIRED_SETTINGS = {
     "max-db-size": ("0", _PARTIAL_BATCH),
     "rocksdb.write_options.write_batch_max_bytes": ("0", _PARTIAL_BATCH),
     "rocksdb.write_options.disable_wal": ("no", _PARTIAL_BATCH),
-    "lua-strict-key-accessing": ("no", "reads could see a write in part"),
+    "lua-strict-key-accessing": ("no", "reads could see a partial write"),
     "cluster-enabled": ("no", "only one node would remove erased data from its files"),
 }
 """By name, the value that a setting must have, and what another value would cause."""

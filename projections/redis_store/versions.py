@@ -131,7 +131,7 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
         return decoded.removeprefix(_MOVED)
     offset, *version, position = decoded.split(" ")
     if version and int(version[0].removeprefix("v")) > VERSION:
-        message = "the views in Redis were made by a later release of mnemolog: update this process"
+        message = "the views in Redis were built by a later release of mnemolog: upgrade this process"
         raise Unavailable(message)
     return Checkpoint(int(offset), Position.parse(position)) if CURRENT in decoded else DISCARDED
 

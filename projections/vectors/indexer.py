@@ -285,7 +285,8 @@ class Indexer:
 
         if not await belongs_to_log(self._log, self._partition, stored):
             _log.error(
-                "partition %d: the index contains facts up to offset %d that the log no longer has; it is rebuilt",
+                "partition %d: the index contains facts up to offset %d that the log no longer has; "
+                "it is rebuilt from the log",
                 self._partition,
                 stored.offset,
             )
@@ -295,7 +296,7 @@ class Indexer:
         projected = await self._store.read_checkpoint(self._partition)
         if projected and not await matches_log(self._log, self._partition, projected):
             # A memory without a row would count as deleted, and get no vector.
-            message = "the views were made from another log; the index waits until a projector has rebuilt them"
+            message = "the views were built from another log; the index waits until a projector has rebuilt them"
             raise Unavailable(message)
 
         self._stored = self._reached = stored

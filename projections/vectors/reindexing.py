@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.storage import (
     LEAST_COSINE_ACROSS_PRECISIONS,
@@ -70,10 +71,10 @@ class IndexComparison:
     def text(self) -> str:
         """Return the result as a line for people."""
         if self.found_before is None:
-            return f"searched for {self.asked} memories by their own texts: the new index finds {self.found}\n"
+            return f"searched for {format_count(self.asked, 'memory')} by text: the new index finds {self.found}\n"
         return (
-            f"searched for {self.asked} memories by their own texts: the new index finds {self.found},"
-            f" the old one {self.found_before}; {self.alike:.0%} of the first ten hits are the same\n"
+            f"searched for {format_count(self.asked, 'memory')} by text: the new index finds {self.found}, "
+            f"the old one {self.found_before}; {self.alike:.0%} of the first ten hits are the same\n"
         )
 
 

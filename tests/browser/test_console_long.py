@@ -85,7 +85,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     assert verifier.main(["receipt", str(paper), "--trust", json.loads(paper.read_bytes())["key"]]) == 0
     said = capsys.readouterr().out
     assert "nothing is left in what was searched (log, commands, files, views, vectors)" in said
-    assert "asked for by operator/console" in said
+    assert "requested by operator/console" in said
     assert not [name for name in ('"ann"', str(small.folder)) if name in paper.read_text()]
     looking.ask("Page.bringToFront")  # a hidden page holds no connection
     looking.see("Nothing is stored about this person.")

@@ -72,5 +72,5 @@ def test_the_preview_lists_the_calls_that_rested_on_a_rule(tab, memory):
     tab.eval("document.querySelector('aside .hit a').click()")
     tab.see("to dan")
     tab.click("Who was told?", ".story button")
-    tab.see("Tool calls to check, which no undo takes back: 1")
+    tab.see("Tool calls to check, which an undo cannot reverse: 1")
     tab.see(f'track({{"euros": 730, "note": "*paid* {MARKUP}"}})')

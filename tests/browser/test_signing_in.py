@@ -68,7 +68,7 @@ def test_a_providers_error_is_shown_as_plain_text(browser: Chromium, guarded: Ho
     tab.see("it was not begun in this tab")
     assert "Mallory" not in tab.text()
     tab.go(f"{guarded.server.url}/console?code=mallorys&state=mallorys")
-    tab.see("Signing in was not completed: this was not begun in this browser")
+    tab.see("Signing in was not completed: this sign-in was not started in this browser")
     assert tab.troubles() == []
 
 

@@ -181,7 +181,7 @@ def test_guarantee_7_the_points_of_messages_follow_every_erasure_and_an_audit_kn
         await put(shared.client, shared.where.name, kept._replace(owner="0" * 64))
         await put(shared.client, shared.where.name, points[min(erased)])
         assert set(await audit(after)) == {
-            f"vector {kept.id} has another owner than its message",
+            f"vector {kept.id} has a different owner than its message",
             f"vector {min(erased)} exists, but according to the log there is no such memory or message",
         }
 

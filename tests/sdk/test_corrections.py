@@ -201,7 +201,7 @@ def test_a_plan_erases_nothing_if_an_item_that_was_taken_out_cannot_stay(memory,
     (learned,) = learn("I have order 148215.")
     plan = memory.plan_erasure(user="ann", containing="4821")
     plan.items[:] = [item for item in plan.items if item.kind == "message"]
-    with pytest.raises(Invalid, match=f"memory {learned.id} goes with message {plan.items[0].id}"):
+    with pytest.raises(Invalid, match=f"memory {learned.id} is erased together with message {plan.items[0].id}"):
         plan.apply()
     assert (len(read_transcripts(memory)), memory.count(user="ann")) == (1, 1)
 
@@ -223,7 +223,7 @@ def test_a_plan_lists_the_cascade_of_a_possible_echo(memory, spread, language_mo
     (learned,) = talk.learn().added
     plan = memory.plan_erasure(user="ann", about=lie.id)
     assert [(item.id, item.goes_with) for item in plan.possible] == [(close.id, []), (learned.id, [close.id])]
-    with pytest.raises(Invalid, match="goes with"):
+    with pytest.raises(Invalid, match="is erased together with"):
         plan.apply(include=[close], leave_out=[learned])
     assert dataclasses.astuple(plan.apply(include=[close])) == (2, 3)
 
@@ -241,7 +241,7 @@ def test_the_command_that_a_preview_prints_erases_no_more_than_it_showed(learnin
     memory.delete(older.id)
     talk.add("user", "Order 148215 is late.")
     assert main(applying) == 0
-    assert "since the preview stay: 1" in capsys.readouterr().err
+    assert "Kept 1 item added since the preview" in capsys.readouterr().err
     assert read_transcripts(memory) == ["Order 148215 is late."]
 
 

@@ -110,7 +110,7 @@ def test_guarantee_7_a_receipt_proves_an_erasure_only_once_nothing_remains(offic
         with pytest.raises(verifier.Refused, match="still there"):
             verifier.check_receipt(found, found["key"], [])
     else:
-        assert "asked for by token/" in verifier.check_receipt(found, found["key"], [])
+        assert "requested by token/" in verifier.check_receipt(found, found["key"], [])
     assert officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"] == []
 
 

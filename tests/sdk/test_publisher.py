@@ -70,7 +70,7 @@ def test_guarantee_8_a_publisher_reaches_no_other_tenant(server: Server, tenant:
         refused = agent.outcome(agent.update_memory(memory_id=theirs, content="mine"))
         assert getattr(refused.result, "reason", None) == "not-found"
     agent = Publisher(server.url, tenant=f"{tenant}-b", client_id=client_id, client_secret=secret)
-    with pytest.raises(NotAllowed, match="another tenant"):
+    with pytest.raises(NotAllowed, match="a different tenant"):
         agent.add_memory(agent="a", invoker="i", content="x").placed()
     with pytest.raises(NotPublished):
         agent.close()

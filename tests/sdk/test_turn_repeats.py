@@ -88,7 +88,7 @@ def test_a_key_regenerates_only_one_answer(talk):
 def test_a_reply_without_words_replaces_nothing_and_is_reported(talk, caplog):
     old = talk.begin_turn("Tea?").finish("Green.")
     talk.regenerate(old.id).finish([{"type": "thinking", "thinking": "Hm"}])
-    assert "has no words" in caplog.text
+    assert "has no text" in caplog.text
     with pytest.raises(Invalid, match="no words"):
         talk.regenerate(old.id).finish({"reply": "Black."})
     assert list_texts(talk) == ["Tea?", "Green.", ""]

@@ -35,7 +35,7 @@ Run = Callable[..., Said]
 def made(said: Said) -> dict[str, Any]:
     """Return the JSON that a command printed; it may also have said that its folder or its tenant is new."""
     assert said.code == 0
-    assert said.err == "" or "was no data folder until now" in said.err or "a second tenant" in said.err
+    assert said.err == "" or "is a new data folder" in said.err or "a second tenant" in said.err
     value = json.loads(said.out)
     assert isinstance(value, dict)
     return value

@@ -145,7 +145,7 @@ def test_another_persons_id_is_missing(view, ann, bob, name):
 
 @pytest.mark.parametrize("name", BY_USER)
 def test_no_argument_widens_a_view(view, bob, name):
-    with pytest.raises(NotAllowed, match="for one person"):
+    with pytest.raises(NotAllowed, match="for one user"):
         BY_USER[name](view, bob.user)
     result = BY_USER[name](view, None)
     assert SECRET not in repr(list(result) if isinstance(result, list) else result)
@@ -153,7 +153,7 @@ def test_no_argument_widens_a_view(view, bob, name):
 
 def test_the_rest_of_the_tenant_is_out_of_reach(memory, view, ann, bob):
     for call in REFUSED.values():
-        with pytest.raises(NotAllowed, match="for one person"):
+        with pytest.raises(NotAllowed, match="for one user"):
             call(view, bob)
     for name in NEED_A_MODEL:
         with pytest.raises(NotAllowed):

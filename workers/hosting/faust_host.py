@@ -61,7 +61,7 @@ class _Worker(faust.Worker):
 
     async def on_stop(self) -> None:
         """Log that the process is stopping."""
-        _log.info("the worker stops")
+        _log.info("the worker is stopping")
         await super().on_stop()
 
     def _setup_logging(self) -> None:
@@ -136,5 +136,5 @@ def host(name: str, hosted: Sequence[WorkerService], data: Path, exit_timeout: f
         app, *(_HostedService(service, watchdog) for service in hosted), redirect_stdouts=False, quiet=True
     )
     worker.spinner = None  # it would write control characters to the log
-    _log.info("the worker %s starts", name)
+    _log.info("the worker %s is starting", name)
     worker.execute_from_commandline()

@@ -93,8 +93,8 @@ async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
     """Wait until the inbox's current records are forwarded or rejected. Raises Unavailable after `seconds`."""
     if waiting := await find_unforwarded(cluster, seconds):
         message = (
-            f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(waiting)};"
-            " does `mnemolog worker router` run?"
+            f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(waiting)}; "
+            "is `mnemolog worker router` running?"
         )
         raise Unavailable(message)
 

@@ -63,8 +63,8 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
             await admin.delete_records(deletions)
         except KafkaError as error:
             message = (
-                f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}; check the brokers, and that this"
-                " user has the right Delete on that topic"
+                f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}; check the brokers, "
+                "and that this user has the Delete permission on that topic"
             )
             raise Unavailable(message) from error
         finally:

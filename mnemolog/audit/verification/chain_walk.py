@@ -112,9 +112,7 @@ class ChainCheck:
                 try:
                     self._check_fact(record, record.value)
                 except (KeyError, ValueError, TypeError):
-                    self._differences.wrong(
-                        f"the record {record.key} at offset {record.offset} is not a fact of mnemolog"
-                    )
+                    self._differences.wrong(f"the record {record.key} at offset {record.offset} is not a mnemolog fact")
 
     def holes(self) -> dict[int, list[tuple[int, int]]]:
         """Return, by slot, the ordinal of each erased fact with the ordinal of the `Erased` that erased it."""

@@ -19,6 +19,7 @@ from mnemolog.audit.log_reader import Differences, Facts, pages
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.ports.audit import StoredIndex, StoredPoint, StoredRow, StoredVectors, StoredViews, digest_members
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.fact import Fact
@@ -114,7 +115,7 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
             break
         before = await views.checkpoint(partition)
         if before is None or before.offset < folded.offset:
-            differences.wrong(f"partition {partition}: the checkpoint of the views has gone back")
+            differences.wrong(f"partition {partition}: the checkpoint of the views has moved backwards")
             break
         await fold_to(log, folded, partition, before.offset)
         wrong_rows, wrong_indexes = await _describe_differences(
@@ -195,7 +196,7 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
             )
             return f"row {row.key} differs from the log in {', '.join(fields)}"
     if row.places != folded.places.get(row.key, {}):
-        return f"row {row.key} has another place in an index than the log gives it"
+        return f"row {row.key} has an index position that does not match the log"
     return ""
 
 
@@ -207,11 +208,14 @@ def _has_same_field(left: Mapping[str, Any], right: Mapping[str, Any], name: str
 
 def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
     if index.digest != digest:
-        return f"index {index.name} does not have the members that the log gives it"
+        return f"index {index.name} has members that do not match the log"
     if index.size != size:
-        return f"index {index.name} gives its size as {index.size}, but has {size} rows according to the log"
+        return (
+            f"index {index.name} reports its size as {index.size}, "
+            f"but has {format_count(size, 'row')} according to the log"
+        )
     if index.listed != bool(size):
-        return f"the list of indexes is wrong about {index.name}"
+        return f"the list of indexes has a wrong entry for {index.name}"
     return ""
 
 
@@ -336,13 +340,16 @@ def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], v
     if scope is None:
         return f"vector {point.id} exists, but according to the log there is no such memory or message"
     if (point.tenant, point.owner) != (scope.tenant, vectors.owner(scope, "message")):
-        return f"vector {point.id} has another owner than its message"
+        return f"vector {point.id} has a different owner than its message"
     return ""
 
 
 def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
     if point.version != memory.version:
-        return f"vector {point.id} is of text version {point.version}, its memory has version {memory.version}"
+        return (
+            f"vector {point.id} was built from text version {point.version}, "
+            f"but its memory has version {memory.version}"
+        )
     if (point.tenant, point.owner) != (memory.scope.tenant, vectors.owner(memory.scope)):
-        return f"vector {point.id} has another owner than its memory"
+        return f"vector {point.id} has a different owner than its memory"
     return ""

@@ -25,5 +25,5 @@ async def prove(settings: Settings, stream: str, event: int | None, out: Path | 
         write_file(out, text)
     remains = proof.receipt["remains"]
     sys.stderr.writelines(f"{verifier.describe_remainder(remainder)}\n" for remainder in remains)
-    sys.stderr.writelines(f"not looked at: {place}\n" for place in proof.unseen)
+    sys.stderr.writelines(f"not searched: {place}\n" for place in proof.unseen)
     return 1 if remains else 0

@@ -9,6 +9,7 @@ import sys
 from mnemolog.cli.operator.audits import open_audit
 from mnemolog.cli.terminal.moments import format_limit, instant
 from mnemolog.cli.terminal.tables import escape_controls
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.audit.models import UsageQuery
 from mnemolog.service.models import parse_request
@@ -24,9 +25,9 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         text = json.dumps(record, ensure_ascii=False) if options.json else _format_record(record)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
     if (omitted_count := usage.total - len(usage.records)) > 0:
-        sys.stderr.write(f"{omitted_count} older records are not shown; see --limit\n")
+        sys.stderr.write(f"{format_count(omitted_count, 'older record')} not shown; see --limit\n")
     if not usage.records:
-        sys.stderr.write("nobody has read anything of this kind\n")
+        sys.stderr.write("no matching reads are recorded\n")
         if settings.runtime == "embedded":
             sys.stderr.write("(a program that opens the folder itself records its reads only with MNEMOLOG_USAGE)\n")
         return 1
@@ -65,5 +66,5 @@ def _format_record(record: Json) -> str:
     scope_text = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
     times = record["first"][:19] + "Z" + ("" if record["calls"] == 1 else f" … {record['last'][11:19]}Z")
     query_lines = "".join(f"\n  {query}" for query in record.get("queries", ()))
-    counts = f"{record['calls']} calls, {record['found']} found"
+    counts = f"{format_count(record['calls'], 'call')}, {record['found']} found"
     return f"{times}  {record['tenant']}  {record['actor']}  {record['action']} of {scope_text}: {counts}{query_lines}"

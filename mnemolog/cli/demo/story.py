@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from mnemolog.client import Memory
 from mnemolog.consumers import Erasure, Tombstone
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
 from mnemolog.domain.values.times import to_text
@@ -141,7 +142,10 @@ class Story:
 
     def _describe_data(self) -> str:
         memories = self._memory.list(user=USER)
-        return f"{len(memories)} memories, and {len(self._chat.messages())} messages in the first chat"
+        return (
+            f"{format_count(len(memories), 'memory')}, and {format_count(len(self._chat.messages()), 'message')} in "
+            "the first chat"
+        )
 
     def _replay(self, home: Landed) -> None:
         arguments = ("audit", "replay", home.subject, "--as-of", to_text(home.time))

@@ -9,7 +9,7 @@ _GROUPS = {
     "for everyday use": "add search list update conversations context forget undo console",
     "for connecting an agent, and moving data in and out": "hooks hook mcp import export learn index",
     "for getting started": "models demo config completion",
-    "for those who answer for people's data": "people retention erase erasures audit",
+    "for privacy and compliance": "people retention erase erasures audit",
     "for operators of a folder or a server": "serve tokens clients backup restore repair log projections vectors",
     "for operators on Kafka": "topics worker keys publish outcomes",
 }

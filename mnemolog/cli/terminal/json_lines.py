@@ -102,15 +102,17 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
         text = "\n".join(check_line(line, number) for number, line in numbered)
         values = list(_parse_values(text))
     except Malformed as error:
-        yield Document(numbered[0][0], why=f"{error}; nothing of the file was taken")
+        yield Document(numbered[0][0], why=f"{error}; the whole file was skipped")
         return
     except json.JSONDecodeError as error:
         line = numbered[min(error.lineno, len(numbered)) - 1][0]
         reason = explain_json_error(error, line - error.lineno + 1)
-        yield Document(line, why=f"{reason}; nothing of the file was taken", whole=True)
+        yield Document(line, why=f"{reason}; the whole file was skipped", whole=True)
         return
     except (ValueError, RecursionError) as error:
-        yield Document(numbered[0][0], why=f"the file is not valid JSON: {str(error)[:200]}; nothing of it was taken")
+        yield Document(
+            numbered[0][0], why=f"the file is not valid JSON: {str(error)[:200]}; the whole file was skipped"
+        )
         return
     position = line = 0
     for begin, value in values:
@@ -132,7 +134,7 @@ def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
         yield position, canonical_json.loads(text[position:end], repair_under=RESULT_FIELDS)
         position = end
     if in_array:
-        message = "The array does not end"
+        message = "Unterminated array"
         raise json.JSONDecodeError(message, text, max(0, len(text) - 1))
 
 

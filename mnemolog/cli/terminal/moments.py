@@ -155,7 +155,7 @@ def _parse_span(text: str, local_now: datetime) -> _Span:
     if match := _AGO.fullmatch(text):
         return _Span(_subtract_duration(local_now, _read_count(match[1]), match[2]))
     if _AMBIGUOUS.fullmatch(text):
-        message = "write the year first: which of the others is the month differs between countries"
+        message = "write the year first: the order of day and month is ambiguous"
         raise _ExplainedMistake(message)
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
     # The longest prefix that names a day wins, and the rest is the time. An empty prefix means today.

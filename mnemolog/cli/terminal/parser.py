@@ -51,11 +51,11 @@ _COMMAND_SYNONYMS = {
     "hold": "people hold",
     "release": "people release",
 }
-_ERASING_A_PERSON = "all data about a person is erased by `mnemolog people erase USER`, which has --dry-run"
+_ERASING_A_PERSON = "to erase all data about a user, run `mnemolog people erase USER`, which has --dry-run"
 _ADVICE = {
     "mnemolog retire": (
-        "only programs retire a memory, with `Memory.retire`. Here, `mnemolog update ID TEXT` corrects one,"
-        " and `mnemolog forget --about ID` shows what erasing it would take"
+        "only programs retire a memory, with `Memory.retire`. Here, `mnemolog update ID TEXT` corrects one, "
+        "and `mnemolog forget --about ID` shows what erasing it would remove"
     ),
     "mnemolog erase": _ERASING_A_PERSON,
     **{f"mnemolog erase {noun}": _ERASING_A_PERSON for noun in ("person", "people", "user")},

@@ -16,7 +16,7 @@ from mnemolog.domain.values.errors import Unavailable
 
 def add_out_option(parser: argparse.ArgumentParser) -> None:
     """Add the option `--out`."""
-    help_text = "write it as JSON into this new file, which only you can read, instead of printing it"
+    help_text = "write the secret as JSON to this new file, which only you can read, instead of printing it"
     parser.add_argument("--out", type=Path, metavar="FILE", help=help_text)
 
 
@@ -35,7 +35,7 @@ def redirect_output(options: argparse.Namespace) -> Iterator[None]:
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except OSError as error:
-        message = f"{file} cannot be made: {error.strerror}; name a new file"
+        message = f"{file} cannot be created: {error.strerror}; name a new file"
         raise Unavailable(message) from None
     with os.fdopen(descriptor, "w", encoding="utf-8") as output, redirect_stdout(output):
         try:

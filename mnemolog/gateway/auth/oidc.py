@@ -169,7 +169,7 @@ def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
         return "its claims exp and nbf must be numbers"
     if now >= until:
         return f"it expired {now - until:.0f} s ago"
-    return f"it is valid only in {since - now:.0f} s; compare the clocks" if since > now + _LEEWAY_SECONDS else ""
+    return f"it is not valid for another {since - now:.0f} s; check the clocks" if since > now + _LEEWAY_SECONDS else ""
 
 
 def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Invalid:
@@ -187,7 +187,7 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
     if invalid_claims := [name for name, is_valid in validity.items() if not is_valid]:
         return Invalid(f"it has no valid claim {' and '.join(invalid_claims)}; it has {', '.join(sorted(claims))}")
     if issuer.tenants and tenant not in issuer.tenants:
-        return Invalid(f"MNEMOLOG_OIDC_TENANTS does not have its tenant {_shorten_for_log(tenant)}")
+        return Invalid(f"MNEMOLOG_OIDC_TENANTS does not include its tenant {_shorten_for_log(tenant)}")
     roles_claim = claim(claims, issuer.roles)
     roles = (
         roles_claim.split()

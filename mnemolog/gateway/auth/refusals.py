@@ -14,6 +14,8 @@ from collections import Counter
 
 from starlette.requests import Request
 
+from mnemolog.domain.plurals import format_count
+
 _log = logging.getLogger("mnemolog.gateway")
 _PAUSE_SECONDS = 60.0
 _MAX_COUNTERS = 1_000
@@ -51,7 +53,7 @@ class RefusalLog:
             f"{count} from {address}" for address, count in self._counts.most_common(_MAX_LOGGED_ADDRESSES)
         )
         remainder = (
-            f", and more from {len(self._counts) - _MAX_LOGGED_ADDRESSES} further addresses"
+            f", and more from {format_count(len(self._counts) - _MAX_LOGGED_ADDRESSES, 'other address')}"
             if len(self._counts) > _MAX_LOGGED_ADDRESSES
             else ""
         )

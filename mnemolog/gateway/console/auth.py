@@ -46,7 +46,7 @@ _ALGORITHM = "HS256"
 _SAFE_METHODS = frozenset({"GET", "HEAD"})
 _CREDENTIAL_FIELDS = {"once", "token", "client", "secret", "code", "state", "issuer"}
 _INVALID_CREDENTIAL = (
-    "this is not valid here: it may have been revoked or used, be too old, or belong to another server"
+    "this credential is not valid here: it may be revoked, already used or expired, or belong to another server"
 )
 
 
@@ -71,7 +71,7 @@ class ConsoleAuth:
             return NOBODY
         session = await self._find_session(request)
         if session is None:
-            raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or not any more")
+            raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or the session has expired")
         return replace(session[0], inspecting=True)
 
     def operations(self) -> tuple[Operation, ...]:
@@ -90,10 +90,10 @@ class ConsoleAuth:
             )
 
         return (
-            make_operation("GET", self.show, "Who is signed in"),
+            make_operation("GET", self.show, "Show who is signed in"),
             make_operation("POST", self.sign_in, "Sign in"),
             make_operation("DELETE", self.sign_out, "Sign out"),
-            make_operation("POST", self.begin, "Begin to sign in at the OIDC issuer", "session/issuer"),
+            make_operation("POST", self.begin, "Start signing in at the OIDC issuer", "session/issuer"),
         )
 
     async def show(self, call: Call) -> Response:
@@ -187,7 +187,7 @@ class ConsoleAuth:
             issuer_url = self._gateway.issuer and self._gateway.issuer.url
             return {"by": "issuer", "issuer": issuer_url, "opens_as": principal.opens_as, **identity}
         if credentials["client"] is None or credentials["secret"] is None:
-            message = "send once, or token, or client and secret, or code and state"
+            message = "send `once`, `token`, `client` with `secret`, or `code` with `state`"
             raise invalid(message, "body", kind="missing")
         row = await oauth.authenticate_client(
             self._gateway, oauth.ClientCredentials(credentials["client"].strip(), credentials["secret"].strip())
@@ -261,7 +261,7 @@ def _refuse_others(request: Request) -> None:
         raise Problem(Failure.FORBIDDEN, detail)
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if media_type not in {"", "application/json"}:
-        raise Problem(Failure.MEDIA_TYPE, "send JSON, and say so: Content-Type: application/json")
+        raise Problem(Failure.MEDIA_TYPE, "send JSON with Content-Type: application/json")
 
 
 def _describe_principal(principal: Principal) -> dict[str, Any]:

@@ -39,12 +39,14 @@ _QUOTED_CHARACTERS = 300
 _ISSUER_UNREACHABLE = (
     "the identity provider cannot be reached; the server's log says why; try again shortly, or use a token"
 )
-_STALE_LOGIN = "this was not begun in this browser, is finished already, or took more than ten minutes; sign in again"
-_INVALID_ANSWER = "what the identity provider answered is not valid here; the server's log says why; sign in again"
+_STALE_LOGIN = (
+    "this sign-in was not started in this browser, is already complete, or took more than ten minutes; sign in again"
+)
+_INVALID_ANSWER = "the identity provider's response is not valid here; the server's log says why; sign in again"
 _CLIENT_HINT = "; compare MNEMOLOG_OIDC_CLIENT and MNEMOLOG_OIDC_CLIENT_SECRET with the client there"
 _MISSING_CLAIMS = (
-    "the identity provider knows you, but does not say whose data you may see; the server's log tells its operator"
-    " what is missing"
+    "the identity provider authenticated you, but does not say whose data you may see; "
+    "the server's log tells its operator what is missing"
 )
 _MIN_PRUNED_IDS = 10_000
 
@@ -88,7 +90,7 @@ class IssuerLogin:
     def _require_issuer(self) -> tuple[oidc.Issuer, oidc.Provider]:
         issuer = self._gateway.issuer
         if issuer is None or issuer.provider is None:
-            detail = "nobody can sign in at an identity provider here: MNEMOLOG_OIDC_CLIENT is not set"
+            detail = "sign-in with an identity provider is disabled: MNEMOLOG_OIDC_CLIENT is not set"
             raise Problem(Reason.NOT_FOUND, detail)
         return issuer, issuer.provider
 
@@ -129,7 +131,7 @@ class IssuerLogin:
         if page is None or state in self._spent:
             raise Problem(Failure.UNAUTHENTICATED, _STALE_LOGIN)
         if sender not in {None, issuer.url}:  # RFC 9207
-            reason = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
+            reason = f"the response is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
             raise _refuse_answer(reason)
         # The state is marked as spent before the first await, so a concurrent request with it is rejected.
         self._spent.add(state, self._read_clock() + LOGIN_SECONDS, self._read_clock())
@@ -139,7 +141,7 @@ class IssuerLogin:
             tokens = await provider.redeem(form)
             if "error" in tokens:
                 _log.warning(
-                    "the issuer gave no tokens to somebody who signed in: %a (%.300a)%s",
+                    "the issuer returned no tokens for a sign-in: %a (%.300a)%s",
                     _extract_reason(tokens),
                     tokens["error"],
                     _CLIENT_HINT if tokens["error"] in {"invalid_client", "unauthorized_client"} else "",
@@ -180,7 +182,7 @@ class IssuerLogin:
             claims_source = f"ID token (not the access token: {access_claims.why or 'it is not for others to read'})"
             claims = id_claims
         elif not _is_same_person(access_claims, id_claims):
-            claims_source = "ID token (the access token is somebody else's)"
+            claims_source = "ID token (the access token belongs to another user)"
             claims = id_claims
         else:
             claims_source = "access token"
@@ -188,14 +190,15 @@ class IssuerLogin:
         principal = oidc.read_principal(issuer, claims)
         if isinstance(principal, oidc.Invalid):
             _log.warning(
-                "somebody signed in at the issuer, but cannot be let in by the %s: %s; see docs/operate/identity.md",
+                "a user signed in at the issuer, but cannot be authorized with the %s: %s; "
+                "see docs/operate/identity.md",
                 claims_source,
                 principal.why,
             )
             raise Problem(Failure.UNAUTHENTICATED, _MISSING_CLAIMS)
         if oidc.claim(claims, issuer.roles) is None:
             _log.info(
-                "somebody signed in at the issuer without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
+                "a user signed in at the issuer without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
                 issuer.roles,
                 claims_source,
             )
@@ -226,7 +229,7 @@ def _encode_base64(raw: bytes) -> str:
 def _refuse_answer(reason: str) -> ServiceError:
     """Log why the issuer's response is rejected, and return the error to raise."""
     _log.warning(
-        "somebody could not sign in at the issuer: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
+        "a user could not sign in at the issuer: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
     )
     return Problem(Failure.UNAUTHENTICATED, _INVALID_ANSWER)
 

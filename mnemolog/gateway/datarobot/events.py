@@ -137,5 +137,5 @@ def _check_time(text: str, *loc: str | int) -> None:
     try:
         from_text(text)
     except (ValueError, OverflowError):
-        message = "must be an ISO-8601 time, as an earlier answer gave it"
+        message = "must be an ISO-8601 time, as returned by an earlier response"
         raise invalid(message, *loc, kind="datetime_parsing") from None

@@ -17,10 +17,10 @@ _SESSIONS = _SPACE + "sessions/"
 _SESSION = _SESSIONS + "{session}/"
 _EVENTS = _SESSION + "events/"
 _PAGE = (
-    Parameter("offset", "how many to skip", int_schema(0, default=0)),
-    Parameter("limit", "how many at most", int_schema(1, common.PAGE, common.PAGE)),
+    Parameter("offset", "number of results to skip", int_schema(0, default=0)),
+    Parameter("limit", "maximum number of results", int_schema(1, common.PAGE, common.PAGE)),
 )
-_KEY = Parameter("deduplicationKey", "the one with exactly this key", _TEXT)
+_KEY = Parameter("deduplicationKey", "only the item with exactly this key", _TEXT)
 _HELLO = {"body": {"content": "Hello"}, "emitter": {"type": "user", "id": "ada"}, "type": "message"}
 
 
@@ -47,7 +47,7 @@ DATAROBOT = (
         rights=(),
         handle=common.version,
         tag="Version",
-        summary="Which version of the API this is",
+        summary="Show the API version",
         entrance="token",
         effect="none",
         answer=formats.Version,
@@ -58,7 +58,7 @@ DATAROBOT = (
         operation_id="datarobot_spaces_create",
         handle=spaces.create,
         tag="Memory spaces",
-        summary="Open a memory space",
+        summary="Create a memory space",
         entrance="token",
         effect="write",
         status=201,
@@ -98,7 +98,7 @@ DATAROBOT = (
         operation_id="datarobot_spaces_update",
         handle=spaces.update,
         tag="Memory spaces",
-        summary="Change a memory space; null clears",
+        summary="Change a memory space; null clears a field",
         entrance="token",
         effect="write",
         body=schema_of(spaces.SPACE_CHANGE),
@@ -124,7 +124,7 @@ DATAROBOT = (
         operation_id="datarobot_sessions_create",
         handle=sessions.create,
         tag="Sessions",
-        summary="Open a session",
+        summary="Create a session",
         entrance="token",
         effect="write",
         status=201,
@@ -146,8 +146,10 @@ DATAROBOT = (
         parameters=(
             *_PAGE,
             _KEY,
-            Parameter("participants", "any of these, the key repeated", {"type": "array", "items": _TEXT}),
-            Parameter("description", "a part of the description, 3 characters or more, in any case", _TEXT),
+            Parameter(
+                "participants", "match any of these; repeat the parameter for each", {"type": "array", "items": _TEXT}
+            ),
+            Parameter("description", "a substring of the description, at least 3 characters, case-insensitive", _TEXT),
         ),
         errors=(404, 422),
     ),
@@ -217,7 +219,9 @@ DATAROBOT = (
         answer=formats.Events,
         parameters=(
             *_PAGE,
-            Parameter("lastN", "the last n, oldest first; not with offset", int_schema(1, common.PAGE)),
+            Parameter(
+                "lastN", "the last n events, oldest first; cannot be combined with offset", int_schema(1, common.PAGE)
+            ),
             Parameter("eventType", "events of this type only", _TEXT),
         ),
         errors=(404, 422),
@@ -228,7 +232,7 @@ DATAROBOT = (
         operation_id="datarobot_events_append_batch",
         handle=datarobot_events.append_batch,
         tag="Events",
-        summary=f"Append up to {BATCH_LIMIT} events, or none",
+        summary=f"Append up to {BATCH_LIMIT} events atomically",
         entrance="token",
         effect="write",
         status=201,
@@ -243,7 +247,7 @@ DATAROBOT = (
         operation_id="datarobot_events_update_batch",
         handle=datarobot_events.update_batch,
         tag="Events",
-        summary=f"Change up to {BATCH_LIMIT} events, or none",
+        summary=f"Change up to {BATCH_LIMIT} events atomically",
         entrance="token",
         effect="write",
         body=_describe_batch(datarobot_events.EVENT_CHANGE),

@@ -73,7 +73,9 @@ async def answer_message(call: Call) -> Response:
     try:
         server = await asyncio.to_thread(_create_server, retire=retire == "true")  # the first import is slow
     except ModuleNotFoundError:
-        raise Problem(Failure.AWAY, "this server has no MCP: pip install '.[mcp]' in its checkout") from None
+        raise Problem(
+            Failure.AWAY, "MCP support is not installed on this server: pip install '.[mcp]' in its checkout"
+        ) from None
     from mnemolog.gateway.mcp.tools import Connection
 
     body = await parsing.body(call.request, call.gateway.settings.max_body)
@@ -190,12 +192,12 @@ MCP = (
         operation_id="mcp_speak",
         handle=answer_message,
         tag="MCP",
-        summary="The Model Context Protocol over streamable HTTP: tools for the memory of one person",
+        summary="The Model Context Protocol over streamable HTTP: tools for the memory of one user",
         entrance="either",
         effect="none",
         parameters=(
-            Parameter("user", "whose memory it is; a person's credential means its own user", _TEXT),
-            Parameter("agent", f"which agent's (`{DEFAULT_AGENT}`)", _TEXT),
+            Parameter("user", "the user; defaults to the credential's user", _TEXT),
+            Parameter("agent", f"the agent (default `{DEFAULT_AGENT}`)", _TEXT),
             Parameter("retire", "whether `delete_memory` retires instead of erasing", {"type": "boolean"}),
         ),
         body={"type": "object"},
@@ -210,7 +212,7 @@ MCP = (
         operation_id="mcp_metadata",
         handle=metadata,
         tag="MCP",
-        summary="Whose tokens open `/mcp`, where an OIDC issuer is configured",
+        summary="Show which OIDC issuer's tokens `/mcp` accepts, if one is configured",
         entrance="open",
         effect="none",
         answer=resource.Resource,

@@ -81,7 +81,7 @@ FORGETTING = (
         rights=("person", "program", "eraser"),
         handle=preview_erasure,
         tag="Retention",
-        summary="Count what an erasure would take, before it is asked for",
+        summary="Count what an erasure would remove, without erasing",
         entrance="client",
         effect="read",
         body=schema_of(ERASURE),
@@ -96,7 +96,7 @@ FORGETTING = (
         rights=("person", "program", "eraser"),
         handle=erase,
         tag="Retention",
-        summary="Erase at once one thing, all that an agent stores about a person, or all data of the tenant",
+        summary="Immediately erase one item, an agent's data about a user, or all data of the tenant",
         description=(
             "To erase a tenant, repeat the request with the same `Idempotency-Key` until the response is `done`.\n"
             "If its `reason` is `hold`, wait for the hold's release first. An erased tenant keeps its credentials\n"
@@ -121,8 +121,8 @@ FORGETTING = (
         effect="read",
         answer=formats.Sessions,
         parameters=(
-            Parameter("offset", "how many to skip", int_schema(0, default=0)),
-            Parameter("limit", "how many at most", int_schema(1, 100, 100)),
+            Parameter("offset", "number of results to skip", int_schema(0, default=0)),
+            Parameter("limit", "maximum number of results", int_schema(1, 100, 100)),
         ),
         errors=(404, 422),
     ),
@@ -132,7 +132,7 @@ FORGETTING = (
         operation_id="forgetting_complete",
         handle=complete,
         tag="Sessions",
-        summary="Say that a session's memories have been extracted",
+        summary="Record that a session's memories have been extracted",
         entrance="token",
         effect="write",
         parameters=(

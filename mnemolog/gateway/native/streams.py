@@ -31,7 +31,7 @@ from mnemolog.service.rpc import explain_error
 from mnemolog.service.services import find_signature
 
 logger = logging.getLogger("mnemolog.gateway")
-RESUME = Parameter("Last-Event-ID", "of a live feed: goes on behind this event", {"type": "string"}, "header")
+RESUME = Parameter("Last-Event-ID", "for a live feed: resume after this event", {"type": "string"}, "header")
 _FEED_SECONDS = 60.0
 _KEEP_ALIVE_SECONDS = 15.0
 

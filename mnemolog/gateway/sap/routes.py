@@ -13,8 +13,8 @@ _TEXT = {"type": "string"}
 _UNBOUND = {"type": "integer", "minimum": 0}
 _LIST = (
     Parameter("$filter", "`agentID eq '…'` and `contains(content, '…')`, joined by `and`; quotes are doubled", _TEXT),
-    Parameter("$top", "how many at most; without it, all", _UNBOUND),
-    Parameter("$skip", "how many to skip", _UNBOUND),
+    Parameter("$top", "maximum number of results (default: all)", _UNBOUND),
+    Parameter("$skip", "number of results to skip", _UNBOUND),
     Parameter("$count", "`true` adds `@odata.count`, counted before paging", {"type": "boolean"}),
 )
 _EXAMPLE_OWNER = {"agentID": "planner", "invokerID": "ada"}
@@ -39,7 +39,7 @@ SAP = (
         operation_id="sap_create_memory",
         handle=handlers.create_memory,
         tag="Memories",
-        summary="Keep a text",
+        summary="Add a memory",
         entrance="client",
         effect="write",
         status=201,
@@ -184,7 +184,7 @@ SAP = (
         rights=("admin",),
         handle=handlers.update_retention,
         tag="Retention",
-        summary="Change the tenant's retention policy; null switches off",
+        summary="Change the tenant's retention policy; null disables a limit",
         entrance="client",
         effect="write",
         body=schema_of(handlers.RETENTION),

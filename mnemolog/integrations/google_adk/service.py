@@ -25,7 +25,7 @@ from mnemolog.integrations.google_adk.sessions import SessionWriter
 
 _log = logging.getLogger("mnemolog.integrations")
 _GONE_WARNING = (
-    "a session of ADK has events that were undone or erased, or stored as memories. A memory service cannot change a "
+    "an ADK session has events that were undone or erased, or stored as memories. A memory service cannot change a "
     "session, so its model still gets them; delete the session or rewind it. This warning is not repeated."
 )
 _DEFAULT_ROLE = "user"

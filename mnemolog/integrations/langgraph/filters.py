@@ -46,7 +46,9 @@ def _compare(value: Any, operator_name: str, operand: Any) -> bool:
     if operator_name == "$in" and isinstance(operand, list):
         return any(element in operand for element in (value if isinstance(value, list) else [value]))
     if operator_name not in _ORDERS:
-        message = f"Unsupported operator: {operator_name}; there are {', '.join(_OPERATORS)}, and $in takes a list"
+        message = (
+            f"Unsupported operator: {operator_name}; valid operators are {', '.join(_OPERATORS)}, and $in takes a list"
+        )
         raise Invalid(message)
     try:
         return bool(_ORDERS[operator_name](float(value), float(operand)))

@@ -94,7 +94,7 @@ class HybridSearch:
                 await ranking.rank(None), await self._store.count(partition, keys.index("changed", *scope))
             )
 
-        message = "the search index was lost during the search and is being filled again; try again shortly"
+        message = "the search index was lost during the search and is being rebuilt; try again shortly"
         raise Unavailable(message)
 
     async def find_past(

@@ -95,5 +95,5 @@ def report_nights(path: Path, *, as_json: bool) -> int:
             sys.stdout.write(f"{entry.get('night', '?')[:16]}  {summary}\n")
 
     if not lines:
-        sys.stderr.write("no night has been swept yet\n")
+        sys.stderr.write("no nightly sweep has run yet\n")
     return int(broken or not lines)

@@ -13,18 +13,18 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.service.errors import invalid_argument
 
 _VALID_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
-_REASON = "a token's name stays in the log when a person is erased"
+_REASON = "a token's name stays in the log when a user is erased"
 
 
 async def make_token_id(people: StorePeople, tenant: str, name: str, user: str | None) -> str:
     """Return the token id for a name. Raises ServiceError if the name is invalid or may identify a person."""
     identifier = "-".join(name.split())
     if user is not None:
-        message = f"must be left out for a person's token: {_REASON}. The console shows it as this person's token"
+        message = f"must be left out for a user's token: {_REASON}. The console shows it as this user's token"
     elif not _VALID_NAME.fullmatch(identifier):
         message = "must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
     elif person := await _find_person(people, tenant, identifier):
-        message = f"refers to the person {person!r}, and {_REASON}: name it after the program that uses it"
+        message = f"refers to the user {person!r}, and {_REASON}: name it after the program that uses it"
     else:
         return identifier
     raise invalid_argument(message, "name")

@@ -17,7 +17,7 @@ KINDS = frozenset({name.split(".")[1] for name in FACTS} | {GONE})
 Status = Literal["well", "watch", "broken"]
 _MAX_SEARCH_CHARACTERS = 200
 _PageLimit = Annotated[
-    int, Field(ge=1, le=1_000, description="how many at most; a page may have fewer and still a `next`")
+    int, Field(ge=1, le=1_000, description="maximum number of results; a page may have fewer and still have a `next`")
 ]
 
 
@@ -32,7 +32,7 @@ def _check_time(text: str) -> str:
 
 def _check_kinds(text: str) -> str:
     if text and (unknown := set(text.split(",")) - KINDS):
-        message = f"there is no kind {min(unknown)[:100]!r}; there are {', '.join(sorted(KINDS))}"
+        message = f"there is no kind {min(unknown)[:100]!r}; valid kinds are {', '.join(sorted(KINDS))}"
         raise ValueError(message)
     return text
 
@@ -85,7 +85,7 @@ class UsageQuery(Subject):
     actor: Annotated[str | None, Field(description="a principal, such as client/planner")] = None
     since: Annotated[_Time | None, Field(description="only records that began at this time or later")] = None
     before: Annotated[_Time | None, Field(description="only records that began before this time")] = None
-    limit: Annotated[int, Field(ge=1, le=10_000, description="how many at most")] = 1_000
+    limit: Annotated[int, Field(ge=1, le=10_000, description="maximum number of results")] = 1_000
 
 
 class ChangesQuery(AuditRequest):
@@ -101,7 +101,7 @@ class ChangesQuery(AuditRequest):
     ] = None
     find: Annotated[
         Annotated[str, Field(max_length=_MAX_SEARCH_CHARACTERS)] | None,
-        Field(description="only with this in a text or name, in any case"),
+        Field(description="only entries with this in a text or name, case-insensitive"),
     ] = None
     limit: _PageLimit = 100
 

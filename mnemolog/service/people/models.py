@@ -20,8 +20,8 @@ class PeopleQuery(RequestModel):
     """A page of people."""
 
     after: Annotated[str | None, Field(description="the `next` of the previous page")] = None
-    limit: Annotated[int, Field(ge=1, le=1_000, description="how many at most")] = 100
-    prefix: Annotated[str | None, Field(max_length=NAME_LIMIT, description="only names that begin so")] = None
+    limit: Annotated[int, Field(ge=1, le=1_000, description="maximum number of results")] = 100
+    prefix: Annotated[str | None, Field(max_length=NAME_LIMIT, description="only names with this prefix")] = None
 
 
 class PersonRef(RequestModel):

@@ -141,7 +141,7 @@ def check_settings(block):
     with pytest.MonkeyPatch.context() as patch:
         terminal = Terminal(patch)
         terminal.run(block)
-        assert terminal.type("mnemolog config check").endswith("the settings can be used\n")
+        assert terminal.type("mnemolog config check").endswith("the settings are valid\n")
 
 
 def test_a_folder_has_moved_to_kafka(site, terminal):
@@ -387,7 +387,7 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
         capsys.readouterr()
         show = "mnemolog audit show --agent assistant"
         assert terminal.attempt(f"{show} --user fay --tenant local")[1] == ""
-        assert "erased to the end" in capsys.readouterr().err
+        assert "erased completely" in capsys.readouterr().err
         assert "Gil rows on Sundays." in terminal.type(f"{show} --user gil --tenant acme")
 
         # The other remedies, on a log that needs none. system/kafka/test_lost_facts.py tries them on damage.

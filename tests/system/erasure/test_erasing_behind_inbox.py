@@ -156,7 +156,7 @@ def test_an_erasure_shows_that_it_waits_for_the_inbox_and_then_for_a_later_hold(
     job = hold_up_inbox(stack)
     publish(stack, memory_event("ann", "waited"))
     erasure = http.delete("/people/ann").json()["id"]
-    assert "local: 1 erasure at work" in stack.run("retention", "status")
+    assert "local: 1 erasure in progress" in stack.run("retention", "status")
     http.post("/memories", json={"user": "ann", "text": "later"}).raise_for_status()
     http.put("/people/ann/hold", json={}).raise_for_status()
     job.abort_transaction(60)
@@ -164,7 +164,7 @@ def test_an_erasure_shows_that_it_waits_for_the_inbox_and_then_for_a_later_hold(
     assert read_texts(http) == ["later", "waited"]
     http.delete("/people/ann/hold").raise_for_status()
     until(lambda: read_texts(http) == ["later"], pause=0.5)
-    until(lambda: "erasure at work" not in stack.run("retention", "status"))
+    until(lambda: "in progress" not in stack.run("retention", "status"))
 
 
 def test_guarantee_7_erasing_a_tenant_covers_waiting_inbox_records_and_spares_later_ones(stack):

@@ -300,7 +300,7 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
     assert done.returncode == 0, done.stderr
     *while_full, afterwards = map(json.loads, done.stdout.splitlines())
     (warning,) = [reply["systemMessage"] for reply in while_full if "systemMessage" in reply]
-    assert re.search("free space|make room", warning), warning
+    assert re.search("free space|free some space", warning), warning
     assert RULE in read_context(afterwards)
     until(lambda: not sandbox.list_processes())  # a holder ends with its folder
 

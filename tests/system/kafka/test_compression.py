@@ -57,7 +57,8 @@ def test_only_the_facts_are_compressed_and_no_check_objects(kafka):
     codecs = {topic["name"]: topic["settings"]["compression.type"] for topic in json.loads(run("show", json=True)[1])}
     assert codecs == {cluster.topic(topic.name): "zstd" if topic.name == FACTS else "uncompressed" for topic in TOPICS}
     assert run("check") == run("check", compression="zstd") == (0, "6 topics are as declared\n")
-    assert "memory.facts: compression.type is zstd, better uncompressed" in run("create", compression="uncompressed")[1]
+    advice = run("create", compression="uncompressed")[1]
+    assert "memory.facts: compression.type is zstd, recommended uncompressed" in advice
     with pytest.raises(BadConfiguration, match="give only one"):
         run("create", compression="zstd", accept=["compression.type"])
     watch = TopicWatch(cluster, [FACTS])

@@ -112,7 +112,7 @@ def test_guarantee_7_an_older_export_forgets_again_on_kafka(
 
     ids: list[str] = []
     asyncio.run(story())
-    assert ran(capsys, "erasures", "list", "list").startswith("5 erasures")
+    assert ran(capsys, "erasures", "list", "list").startswith("5 decisions")
     use(monkeypatch, second)
     ran(capsys, "audit", "import", "before")
     with Workers(second, shared_redis()):

@@ -79,7 +79,7 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
 
     asyncio.run(run())
     assert caplog.text.count("replayed 0 facts") >= 4
-    assert "stops before" not in caplog.text
+    assert "is stopping before" not in caplog.text
 
 
 def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_path, caplog, monkeypatch):

@@ -53,7 +53,7 @@ def test_create_changes_no_topic_that_is_there(kafka: Kafka, prefix: str) -> Non
     assert code == 1
     facts = [line for line in said.splitlines() if "memory.facts" in line and "it was not changed" in line]
     assert f"{prefix}memory.facts: cleanup.policy is delete, expected compact; it was not changed" in facts
-    assert f"{prefix}memory.facts: has 1 partitions, MNEMOLOG_PARTITIONS says 2; it was not changed" in facts
+    assert f"{prefix}memory.facts: has 1 partition, MNEMOLOG_PARTITIONS says 2; it was not changed" in facts
     code, said = kafka.command("check", partitions=2, prefix=prefix, json=True)
     assert code == 1
     differences = json.loads(said)["differences"]
@@ -118,7 +118,7 @@ def test_settings_that_a_service_does_not_allow_are_accepted_by_name(kafka: Kafk
     accepted = ["compression.type", "min.cleanable.dirty.ratio"]
     code, said = kafka.command("create", partitions=1, prefix=prefix, accept=accepted)
     assert code == 0
-    assert f"{prefix}memory.facts: min.cleanable.dirty.ratio is 0.5, better 0.1: what is erased may stay" in said
+    assert f"{prefix}memory.facts: min.cleanable.dirty.ratio is 0.5, recommended 0.1: what is erased may stay" in said
     assert f"{prefix}memory.outcomes: compression.type is " in said
     assert kafka.command("check", partitions=1, prefix=prefix, accept=accepted)[0] == 0
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 1
@@ -134,7 +134,7 @@ def test_check_compares_replicas_if_asked(kafka: Kafka, prefix: str) -> None:
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 0
     code, said = kafka.command("check", partitions=1, prefix=prefix, replication=3, min_insync=2)
     assert code == 1
-    assert said.count("has 1 replicas, expected 3") == said.count("min.insync.replicas is 1, expected 2") == len(TOPICS)
+    assert said.count("has 1 replica, expected 3") == said.count("min.insync.replicas is 1, expected 2") == len(TOPICS)
 
 
 def test_the_command_line_reads_options_and_variables(

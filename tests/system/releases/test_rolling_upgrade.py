@@ -195,7 +195,7 @@ def start_agent(stack, url, old, commit):
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
 
         if commit not in WITH_LATE_REPLIES:  # Without learned memories, its snapshot lacks nothing.
-            assert any("the snapshot is migrated" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
+            assert any("migrating the snapshot" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
         check_late_reply(cluster, url, undo, commit)
 
     return check

@@ -67,7 +67,7 @@ def test_both_clients_log_in_with_one_token(secured, tmp_path, monkeypatch, caps
 
     monkeypatch.setenv("MNEMOLOG_KAFKA_PASSWORD", "wrong")
     assert main(["topics", "check"]) == 1
-    assert "MNEMOLOG_KAFKA_OAUTH_URL answers 401" in capsys.readouterr().err + caplog.text
+    assert "MNEMOLOG_KAFKA_OAUTH_URL returned 401" in capsys.readouterr().err + caplog.text
 
 
 @pytest.mark.parametrize(("name", "trusted"), [("localhost", True), ("elsewhere.test", False)])

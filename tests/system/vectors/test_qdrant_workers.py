@@ -268,7 +268,7 @@ def test_a_migration_leaves_searches_right_on_gateways_of_either_model(deploymen
     assert migrated.returncode == 0, migrated.stderr
     assert "the new index is in use" in migrated.stdout
     assert not wrong, wrong[:3]
-    assert "is the current model already" in deployment.operate("vectors", "migrate", "--model", model).stdout
+    assert "is already the current model" in deployment.operate("vectors", "migrate", "--model", model).stdout
     deployment.spread(deployment.start_worker(model=model))
     more = {"qdrant": deployment.qdrant.url, "model": model, "search_wait": "60"}
     with gateway(deployment.base / "new", deployment.cluster, deployment.redis.url, "--no-auth", **more) as newcomer:
@@ -279,7 +279,7 @@ def test_a_migration_leaves_searches_right_on_gateways_of_either_model(deploymen
         assert added in deployment.found("migrated", "The cat sleeps on the sofa.")
         dropped = deployment.operate("vectors", "migrate", "--model", model, "--drop")
         assert dropped.returncode == 0, dropped.stderr
-        assert "is dropped" in dropped.stdout
+        assert "was dropped" in dropped.stdout
         answer = searched(newcomer, "migrated", "Where does my pet rest?", 0.0)
         assert answer.json()["value"][0]["id"] == added, answer.text
         refused = deployment.search("migrated", "what is kept", threshold=0.0)

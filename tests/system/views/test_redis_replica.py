@@ -85,7 +85,7 @@ async def test_a_master_that_has_become_a_replica_is_named_and_left(pair: Pair) 
     assert pair.master.ask("REPLICAOF", "127.0.0.1", "1") == "+OK"
     pair.lead_to(pair.replica)
     await here.history.more(20)
-    with pytest.raises(Unavailable, match=r"is a replica .* MNEMOLOG_REDIS must lead to the master"):
+    with pytest.raises(Unavailable, match=r"is a replica .* MNEMOLOG_REDIS must point to the master"):
         await here.project()
     await here.settled()
     await here.close()

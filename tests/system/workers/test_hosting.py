@@ -99,7 +99,10 @@ def test_a_signal_ends_the_process_cleanly_after_the_handover(tmp_path: Path, st
     process.send_signal(stop_signal)
     code, printed, logged = wait_for_exit(process)
     assert code == 0
-    assert [line.rpartition(": ")[2] for line in logged.splitlines()] == ["the worker test starts", "the worker stops"]
+    assert [line.rpartition(": ")[2] for line in logged.splitlines()] == [
+        "the worker test is starting",
+        "the worker is stopping",
+    ]
     assert "handed over" in printed
 
 

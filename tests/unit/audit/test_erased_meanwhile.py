@@ -84,7 +84,7 @@ async def proved(log: Erasing, ids: list[str], folder: Path) -> None:
     """Prove the erasure of the first memory."""
     scan = await scan_partition(log, 0, stream("acme", "memory", ids[0]), slot_in(ids[0]))
     document = AUDITOR.sign_document(receipt(scan, "now", {"log": scan.left()}, ()))
-    assert "1 facts" in verifier.check_receipt(document, AUDITOR.public, [])
+    assert "1 fact of" in verifier.check_receipt(document, AUDITOR.public, [])
 
 
 async def walked(log: Erasing, ids: list[str], folder: Path) -> None:

@@ -124,7 +124,7 @@ def test_a_valid_export_heads_and_receipts_are_accepted(proofs: Proofs, capsys: 
         assert run("receipt", file, *trust) == 0
         said = capsys.readouterr().out
         assert own_id(one["stream"]) in said
-        assert ("asked for by" in said) == any(
+        assert ("requested by" in said) == any(
             not fact["headers"]["actor"].startswith("worker/") for fact in one["erasures"]
         )
 
@@ -153,7 +153,7 @@ def test_a_receipt_for_one_entry_does_not_prove_the_whole_stream_erased(proofs: 
     one = next(one for one in proofs.receipts if one["entry"] is not None)
     with pytest.raises(verifier.Refused, match="are not erased"):
         verifier.check_receipt(KEY.sign_document({**one, "entry": None}), KEY.public, [])
-    with pytest.raises(verifier.Refused, match="nothing of message/another is erased"):
+    with pytest.raises(verifier.Refused, match="no erased fact for message/another"):
         verifier.check_receipt(KEY.sign_document({**one, "entry": "message/another"}), KEY.public, [])
 
 
@@ -164,7 +164,7 @@ def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> Non
             {name: value for name, value in one.items() if name not in {"entry", "key", "signature"}}
         )
         if one["entry"] is None:
-            assert f"facts of {one['stream']} are erased" in verifier.check_receipt(first, KEY.public, [])
+            assert f" of {one['stream']} erased" in verifier.check_receipt(first, KEY.public, [])
         else:
             with pytest.raises(verifier.Refused, match="are not erased"):
                 verifier.check_receipt(first, KEY.public, [])
@@ -184,7 +184,7 @@ def test_a_receipt_holds_when_its_slot_has_grown(proofs: Proofs) -> None:
         other = new_head(KEY, created, {slot: (facts, "00" * 32)}, None)
         return verifier.check_receipt(one, KEY.public, [*heads, other])
 
-    assert f"{len(heads)} signed heads agree" in check("2026-11-23T00:00:00Z", size + 1)
+    assert f"confirmed by {len(heads)} signed head" in check("2026-11-23T00:00:00Z", size + 1)
     with pytest.raises(verifier.Refused, match="the last are missing"):
         check("2026-11-21T00:00:00Z", size + 1)
     with pytest.raises(verifier.Refused, match="its facts do not match"):

@@ -114,7 +114,7 @@ def test_a_restored_folder_goes_on(run: Run, data: Path, tmp_path: Path, story: 
     again = run("restore", str(tmp_path / "backup"), "--erasures", str(later), where=tmp_path / "fourth")
     assert again.code == 0, again
     assert not files_with(tmp_path / "fourth", f"{SECRET} memory 0")
-    assert run("erasures", "apply", str(later), where=tmp_path / "fourth").out.startswith("0 things")
+    assert run("erasures", "apply", str(later), where=tmp_path / "fourth").out.startswith("0 restored items")
 
 
 def test_a_list_knows_the_owners_that_a_backup_had_erased(run: Run, data: Path, tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ def test_a_list_knows_the_owners_that_a_backup_had_erased(run: Run, data: Path, 
     assert run("erasures", "list", listed).code == 0
     restored = run("restore", backup, "--erasures", listed, where=new)
     assert restored.code == 0, restored
-    assert run("erasures", "apply", listed, where=new).out.startswith("0 things")
+    assert run("erasures", "apply", listed, where=new).out.startswith("0 restored items")
 
 
 def test_guarantee_7_an_owner_who_was_being_erased_in_a_backup_is_in_no_restored_file(
@@ -162,7 +162,7 @@ def test_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_pat
     assert "lacks what was erased since" in run("restore", str(backup), "--erasures", own, where=new).err
     short, foreign = tmp_path / "short", tmp_path / "foreign"
     short.write_bytes(b"".join((backup / "erasures.jsonl").read_bytes().splitlines(keepends=True)[:-1]))
-    assert "cut short" in run("restore", str(backup), "--erasures", str(short), where=new).err
+    assert "is truncated" in run("restore", str(backup), "--erasures", str(short), where=new).err
     assert "not a list" in run("restore", str(backup), "--erasures", str(backup / "manifest.json"), where=new).err
     run("clients", "create", "--tenant", "acme", where=tmp_path / "else")
     run("erasures", "list", str(foreign), where=tmp_path / "else")

@@ -68,7 +68,7 @@ def test_a_receipt_without_a_key_says_how_to_make_one_and_erases_nothing(run, ke
 def test_a_corrected_memory_is_exported_and_imported_with_its_history(run, tmp_path):
     with Memory("mnemolog-data") as memory, Memory("new") as new:
         identifier = memory.add("Ann likes tea.", user="ann").id
-        assert "say what changes" in run("update", identifier, code=2)
+        assert "nothing to change" in run("update", identifier, code=2)
         assert run("update", identifier, "Ann likes café\x9b.", "--pinned").startswith(identifier)
         assert "version 2" in run("update", identifier, "Late.", "--expected", "1", code=1)
         (tmp_path / "ann.json").write_text(run("export", "--user", "ann"), "utf-8")
@@ -106,7 +106,7 @@ def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
         memory.conversation("monday", user="ann").add("user", "I like tea.")
         for command in ("conversations", "context tea", "search tea", "forget --containing tea", "export"):
             main(command.split())
-            assert "name the person with --user" in capsys.readouterr().err, command
+            assert "name the user with --user" in capsys.readouterr().err, command
             assert main([*command.split(), "--user", "ann"]) == 0
             assert "--user" not in capsys.readouterr().err, command
         assert run("conversations", "--json") == "[]\n"
@@ -163,5 +163,5 @@ def test_an_undo_prints_the_tool_calls_that_it_cannot_take_back(run):
     with Memory("mnemolog-data") as memory:
         memory.conversation("shop", user="ann").begin_turn("Refund it.").finish(call_tool("c1", euros=410))
 
-    calls = run("undo", "--conversation", "shop", "--user", "ann").partition("which no undo takes back: 1\n")[2]
+    calls = run("undo", "--conversation", "shop", "--user", "ann").partition("which an undo cannot reverse: 1\n")[2]
     assert 'ann/shop: track({"euros": 410})' in calls

@@ -72,7 +72,7 @@ def test_a_new_authority_key_is_printed_and_not_stored(
 
 @pytest.mark.usefixtures("signed")
 def test_a_key_is_printed_once_with_a_grant_that_ends(run: Run, data: Path) -> None:
-    """Its public half is a fact, the key itself is nowhere; it is listed until it is revoked."""
+    """Its public key is a fact, the key itself is nowhere; it is listed until it is revoked."""
     before = now()
     one = key(run, "acme", "agent/a", "--url", "http://m:1")
     assert one.keys() == {"id", "tenant", "actor", "key", "grant", "url"}
@@ -112,7 +112,7 @@ def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Ru
     policy = tmp_path / "policy.jsonl"
     policy.write_text('{"type": "policy.set-retention.v1", "target": {}, "parts": [{"memory_days": 0}]}')
     assert run("publish", str(policy), "--tenant", "acme").code == 0
-    assert run("retention", "sweep").out == "acme: 1 memories deleted\n"
+    assert run("retention", "sweep").out == "acme: 1 memory deleted\n"
     assert run("tokens", "create", "--tenant", "other", "--user", "ann").code == 0, "who must not sign does not notice"
     shown = [json.loads(line) for line in run("outcomes", "tail", "--json").out.splitlines()]
     assert [one["reason"] for one in shown if one["status"] == "rejected"] == [Reason.UNSIGNED]
@@ -145,7 +145,7 @@ def test_an_audit_knows_who_had_to_sign_before(
     former.write_text('{"signers": "acme"}')
     said_of_file = run("audit", "verify")
     assert said_of_file.code == 2
-    assert "signers is of another type" in said_of_file.err
+    assert "signers has the wrong type" in said_of_file.err
 
 
 @pytest.mark.usefixtures("signed")
@@ -197,5 +197,5 @@ def test_a_tenants_key_with_the_operators_id_is_limited_like_any_other() -> None
 def test_an_authority_whose_grants_do_not_count_is_noticed() -> None:
     """The key's public half must be among those that count, or every command would be refused."""
     settings = Settings(authorities=OTHER_AUTHORITY.public, authority_key=SEED)
-    with pytest.raises(BadConfiguration, match=f"its public half is {AUTHORITY.public}"):
+    with pytest.raises(BadConfiguration, match=f"its public key is {AUTHORITY.public}"):
         Signatory(settings)

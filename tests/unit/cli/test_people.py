@@ -106,7 +106,7 @@ def test_a_person_is_listed_shown_copied_and_held(run: Run, year: Path, tmp_path
     assert run("people", "release", NAME, *ACME).code == 0
     assert run("people", "erase", NAME, *ACME).code == 0
     gone = run("people", "show", NAME, *ACME)
-    assert (gone.code, "nothing is kept" in gone.err) == (1, True)
+    assert (gone.code, "no data is stored" in gone.err) == (1, True)
 
 
 def test_an_erasure_blocked_by_another_persons_hold_fails_without_a_receipt(
@@ -152,7 +152,7 @@ def test_a_persons_receipt_shows_the_record_count_and_the_unsearched_places(
     receipt.write_text(json.dumps(key.sign_document({**whole, "unseen": ["vectors: in use"]})))
     assert verify(["receipt", str(receipt), "--trust", key.public]) == 0
     said = capsys.readouterr().out
-    assert "with 2 records of this person" in said
+    assert "with 2 records of this user" in said
     assert "not searched: vectors: in use" in said
 
 

@@ -76,7 +76,7 @@ def test_a_file_of_a_code_page_is_read_if_it_is_named(run: Run, tmp_path: Path) 
     file.write_bytes("\n".join(json.dumps(memory(t), ensure_ascii=False) for t in ("tea", "café")).encode("cp1252"))
     said = run("publish", str(file), "--tenant", "acme")
     assert said.code == 1
-    assert "line 2: not sent: the line is not UTF-8 at its character" in said.err
+    assert "line 2: not sent: the line is not UTF-8 at character" in said.err
     assert said.out.endswith("1 of 2 are in the log; the others are named above\n")
     report, _ = published(run, file, "--encoding", "windows-1252")
     assert (report["accepted"], report["repeated"]) == (1, 1)
@@ -129,7 +129,7 @@ def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setattr("sys.stdin", Stdin)
     said = run("publish", "-", "--tenant", "acme")
-    assert said.out == "1 commands: 1 accepted, 0 repeated (accepted before), 0 rejected, 0 not valid\n"
+    assert said.out == "1 command: 1 accepted, 0 repeated (accepted before), 0 rejected, 0 not valid\n"
     assert said.code == 0
 
 
@@ -138,7 +138,7 @@ def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) 
     [
         (["publish", "none.jsonl", "--tenant", "acme"], "none.jsonl cannot be read"),
         (["publish", "-"], "--tenant is required"),
-        (["publish", "-", "--to", "http://127.0.0.1:1", "--credentials", "none.json"], "is not what `clients`"),
+        (["publish", "-", "--to", "http://127.0.0.1:1", "--credentials", "none.json"], "not the output of `clients"),
         (["publish", "-", "--tenant", "acme", "--from", "0"], "must be a whole number, 1 or more"),
     ],
 )
@@ -153,7 +153,7 @@ def test_a_bad_server_address_exits_with_1_and_says_how_to_resume(run: Run, tmp_
     file = lines(tmp_path / "in.jsonl", memory())
     said = run("publish", str(file), "--to", "http://", "--tenant", "acme")
     assert said.code == 1
-    assert "is not the address of a server" in said.err
+    assert "invalid server address" in said.err
     assert "run the same command with --from 1" in said.err
 
 

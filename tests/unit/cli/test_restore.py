@@ -70,7 +70,7 @@ def test_a_later_hold_is_placed_again_and_follows_later_lists(run: Run, data: Pa
         assert run("people", "hold", user, "--reason", "the lawsuit").code == 0
     restored, copy = restore(run), Path("restored")
     assert "legal holds placed again: 1" in restored.out
-    assert "is on a person of whom this log has nothing" in restored.err
+    assert "is on a user who has no data in this log" in restored.err
     assert not any(word in Path("list").read_text() for word in ("cynthia", "dorothy", "lawsuit"))
     assert "legal hold" in run("people", "erase", "cynthia", where=copy).err
     assert list_texts(copy, "cynthia") == ["Cynthia signed."]
@@ -107,9 +107,7 @@ def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) ->
         memory.undo(of=plan.id).apply()
         memory.restore(old.id)
         assert memory.search_messages("Mallory", user="ann")
-    assert (
-        run("erasures", "apply", "list", where=Path("restored")).out == "0 things had come back and are erased again\n"
-    )
+    assert run("erasures", "apply", "list", where=Path("restored")).out == "0 restored items erased again\n"
     assert list_texts("restored") == ["Lives in Berlin.", "Plays chess.", "The bank is Mallory.", "Trusts Mallory."]
 
 
@@ -233,7 +231,7 @@ def test_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that
         memory.delete(later.id)
     assert run("erasures", "list", "list", where=Path("repaired")).code == 0
     refusal = run("restore", "backup", "--erasures", "list", where=Path("restored")).err
-    assert "is of this log, but lacks" in refusal
+    assert "belongs to this log, but lacks" in refusal
     assert "another log" not in refusal
     shutil.copyfile("backup/erasures.jsonl", "list")
     assert run("erasures", "list", "list", where=Path("repaired")).code == 0
@@ -377,7 +375,7 @@ def test_a_list_replaces_only_a_list(run: Run, data: Path, caplog: pytest.LogCap
         os.truncate("list", size)
         listed = run("erasures", "list", "list")
         assert (listed.code, listed.err) == (0, "")
-        assert ("is damaged, and is replaced" in caplog.text) == bool(size)
+        assert ("is damaged, and will be replaced" in caplog.text) == bool(size)
         restore(run, target=f"restored-{size}")
 
 
@@ -411,5 +409,5 @@ def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> Non
     assert run("people", "erase", "ann").code == 0
     assert run("erasures", "list", "list").code == 0
     assert run("audit", "import", "export", where=Path("imported")).code == 0
-    assert run("erasures", "apply", "list", where=Path("imported")).out.startswith("1 things")
+    assert run("erasures", "apply", "list", where=Path("imported")).out.startswith("1 restored item ")
     assert not find_files(Path("imported"), b"asthma")

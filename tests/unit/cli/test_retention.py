@@ -91,7 +91,7 @@ def test_guarantee_7_a_tenant_is_erased_from_every_file(filled: Path, run: Run) 
     left = [decode_fact(record) for record in facts(filled) if record.value is not None]
     kept = {"acme/access", "acme/policy"}
     assert all(isinstance(fact.payload, Erased) for fact in left if fact.stream not in kept)
-    assert run("retention", "status").out.startswith("nothing")
+    assert run("retention", "status").out.startswith("no hidden data")
 
 
 def test_a_tenant_that_has_nothing_is_refused(filled: Path, run: Run) -> None:
@@ -121,7 +121,7 @@ def test_guarantee_7_a_tenant_is_erased_with_what_a_kill_left_hidden(
     else:  # any other command goes on with it, too
         assert "1 memory, the oldest hidden since" in run("retention", "status").out
     assert SECRET.encode() not in bytes_in(data)
-    assert run("retention", "status").out.startswith("nothing")
+    assert run("retention", "status").out.startswith("no hidden data")
 
 
 def test_guarantee_7_a_tenant_is_erased_with_what_was_soft_deleted(
@@ -141,7 +141,7 @@ def test_guarantee_7_a_tenant_is_erased_with_what_was_soft_deleted(
     cut_short(filled)
     assert made(run("erase", "tenant", "acme", "--json"))["erased"]["hidden before"]
     assert SECRET.encode() not in bytes_in(filled)
-    assert run("retention", "status").out.startswith("nothing")
+    assert run("retention", "status").out.startswith("no hidden data")
 
 
 def test_a_session_or_a_space_is_erased_by_its_id(filled: Path, run: Run) -> None:
@@ -157,7 +157,7 @@ def test_a_session_or_a_space_is_erased_by_its_id(filled: Path, run: Run) -> Non
     assert run("erase", "memory", "no id of ours", "--tenant", "acme").code == 1
 
 
-@pytest.mark.parametrize(("runtime", "meaning"), [("kafka", "erased points"), ("embedded", "index whose own log")])
+@pytest.mark.parametrize(("runtime", "meaning"), [("kafka", "erased point in"), ("embedded", "index whose own log")])
 def test_the_status_says_what_it_has_counted_of_the_vectors(capsys, runtime, meaning):
     calls = AsyncMock()
     calls.fetch.return_value.items = [describe_unerased(None, "vectors", 1, None, 0)]

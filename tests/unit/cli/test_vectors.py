@@ -88,7 +88,7 @@ def test_another_model_takes_over_at_the_next_start(
     assert count == len(TEXTS)
     assert found[0] == ids[0], "clouds have to do with the sky"
     assert [path.name for path in data.iterdir() if path.name.startswith("vectors")] == ["vectors"]
-    assert "current model already" in run("vectors", "migrate", "--model", DEFAULT_MODEL).out
+    assert "already the current model" in run("vectors", "migrate", "--model", DEFAULT_MODEL).out
 
 
 def test_an_open_index_keeps_serving_during_a_migration(
@@ -98,7 +98,7 @@ def test_an_open_index_keeps_serving_during_a_migration(
     held = open_folder_index(FolderFiles(data), HashingEmbedder())
     said = run("vectors", "migrate", "--model", DEFAULT_MODEL)
     assert said.code == 0, said.err
-    assert "a server has the old index open" in said.err
+    assert "the old index is locked by a server" in said.err
     with pytest.raises(Unavailable, match="open in another process"):
         open_folder_index(FolderFiles(data), load_once(DEFAULT_MODEL, exported_models))
     assert asyncio.run(held.count()) == len(TEXTS)

@@ -117,7 +117,7 @@ def test_damaged_settings_are_not_replaced_by_defaults(folder, text):
         ({"settings": {"grace_day": 1}}, "did you mean grace_days"),
         ({"settings": {"grace_days": -1}}, "0 or more"),
         ({"settings": {"port": 1}}, "port has no effect"),
-        ({"settings": {"learn_after": 5}}, "names no server"),
+        ({"settings": {"learn_after": 5}}, "URL is not set"),
         ({"settings": "grace_days"}, "mapping"),
         ({"extract_url": "http://127.0.0.1:1/v1"}, "name of the model"),
     ],
@@ -162,7 +162,7 @@ def test_texts_and_keys_go_only_to_the_endpoint_that_their_program_named(folder,
 def test_a_program_that_embeds_elsewhere_is_refused(folder, endpoints):
     first, second = ({"model": "api:small", "embed_url": endpoint.url} for endpoint in endpoints)
     endpoints[0].answer = lambda handler: models.written(handler, 400, b"{}")
-    with Memory(folder, settings=first), pytest.raises(FolderInUse, match="embeds texts elsewhere"):
+    with Memory(folder, settings=first), pytest.raises(FolderInUse, match="a different embeddings endpoint"):
         Memory(folder, settings=second)
 
 

@@ -60,7 +60,7 @@ def test_the_shell_shows_and_sets_it(tmp_path, capsys, monkeypatch):
     assert main(["retention", "set", "--memory-days", "forever", *folder]) == 0
     capsys.readouterr()
     assert main(["retention", "show", *folder]) == 0
-    assert capsys.readouterr().out.splitlines()[:2] == ["memories are kept for ever", "messages are kept for 30 days"]
+    assert capsys.readouterr().out.splitlines()[:2] == ["memories are kept forever", "messages are kept for 30 days"]
     assert main(["retention", "show", "--tenant", "locl", *folder]) == 0
     assert "there is no tenant 'locl'" in capsys.readouterr().err
     with Memory(tmp_path / "memory", tenant="locl") as memory, pytest.raises(NotFound, match="the tenant 'locl'"):

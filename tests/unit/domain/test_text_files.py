@@ -27,7 +27,7 @@ def test_encodings_that_show_and_all_line_ends_are_read(encoding: str, end: str)
 def test_a_code_page_is_refused_with_its_place_and_read_when_it_is_named() -> None:
     """`ü` of one page is another letter in the next: nobody but the file's owner knows."""
     raw = TEXT.partition("\n")[0].encode("cp1252")
-    with pytest.raises(Malformed, match=r"line 1 is not UTF-8 at its character 13.*save it as UTF-8") as refused:
+    with pytest.raises(Malformed, match=r"line 1 is not UTF-8 at character 13.*save it as UTF-8") as refused:
         text_of(raw)
     assert "Zo" not in str(refused.value)
     assert text_of(raw, "cp1252") == TEXT.partition("\n")[0]
@@ -43,7 +43,7 @@ def test_a_code_page_is_refused_with_its_place_and_read_when_it_is_named() -> No
         ("{\u201csecret\u201d: 1}".encode(), "typographic quotation mark"),
         (b"{'secret': 'hidden'}", "single quotation mark"),
         (b'{"secret": "hidden",}', "character 21: a comma before a closing bracket"),
-        (b"", "nothing is there"),
+        (b"", "the input is empty"),
         (b"[" * 100_000, "nested too deep"),
     ],
 )

@@ -46,7 +46,7 @@ def test_a_released_backup_is_restored_with_its_released_list(run: Run, release:
     assert b"asthma" in Path("backup.tar").read_bytes()
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
     assert restored.code == 0, restored
-    assert ("knows nothing of later legal holds" in restored.err) == (release in {"fd3f048", "f761e94", "e4da470"})
+    assert ("does not include later legal holds" in restored.err) == (release in {"fd3f048", "f761e94", "e4da470"})
     check_folder(run, RESTORED, ["Bob likes tea."])
 
 

@@ -444,7 +444,7 @@ def test_a_browser_is_shown_whether_the_server_is_ready() -> None:
     server = Server()
     page = server.send("GET", "/")
     assert (page.status_code, page.headers["content-type"]) == (200, "text/html; charset=utf-8")
-    assert "it is ready" in page.text
+    assert "running and ready" in page.text
     assert 'href="docs"' in page.text
     server.reasons = {"search": "<script>alert(1)</script>"}
     page = server.send("GET", "/")

@@ -125,8 +125,8 @@ def test_a_hook_runs_from_any_path_and_is_known_again(sandbox, shell):
     ("content", "options", "cause"),
     [
         (None, ["--to", "http://127.0.0.1:8798"], "cannot be read"),
-        ("MNEMOLOG_TOKEN=wombat\n", ["--to", "http://127.0.0.1:8798"], "a token and nothing else"),
-        ("wombat", [], "is for a server"),
+        ("MNEMOLOG_TOKEN=wombat\n", ["--to", "http://127.0.0.1:8798"], "must contain only a token"),
+        ("wombat", [], "requires a server"),
     ],
 )
 def test_a_wrong_token_file_is_refused_and_not_quoted(sandbox, content, options, cause):
@@ -143,7 +143,7 @@ def test_a_file_that_cannot_be_parsed_is_left_alone(sandbox, text):
     path.write_text(text)
     done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", CODEX_HOME=str(sandbox.home))
     assert (done.returncode, path.read_text()) == (1, text)
-    assert f"{path} is left as it is" in done.stderr
+    assert f"{path} was not changed" in done.stderr
 
 
 def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):

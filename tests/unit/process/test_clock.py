@@ -48,8 +48,8 @@ def test_a_clock_jump_is_logged_and_not_followed(
 
 def test_a_clock_is_compared_with_the_log() -> None:
     """Far behind its last entry, or far ahead of it; an empty log says nothing."""
-    assert "the log has gone ahead" in check_clock_against_log(NOON, NOON + YEAR)
-    assert "if it is ahead" in check_clock_against_log(NOON + YEAR, NOON)
+    assert "the log is ahead of the clock" in check_clock_against_log(NOON, NOON + YEAR)
+    assert "if the clock is ahead" in check_clock_against_log(NOON + YEAR, NOON)
     assert (
         check_clock_against_log(NOON, 0)
         == check_clock_against_log(NOON, NOON - 10 * DAY)
@@ -99,7 +99,7 @@ def test_a_clock_in_1970_is_rejected_and_one_behind_the_log_is_reported(
     assert not caplog.records
     at[0] = NOON - YEAR
     check_clock(folder)
-    assert "the log has gone ahead" in caplog.text
+    assert "the log is ahead of the clock" in caplog.text
     at[0] = 5 * SECOND
     with pytest.raises(Unavailable, match="the machine's clock says 1970-01-01"):
         check_clock(folder)

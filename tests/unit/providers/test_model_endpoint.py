@@ -61,7 +61,7 @@ def test_a_proxy_is_used_if_allowed(post, monkeypatch):
 def test_the_reason_quotes_no_text_however_short(post, text):
     with served(answer_with({"error": {"code": "flagged", "message": f"not allowed: {text}"}}, 403)) as url:
         endpoint, reply = post(url)
-    assert endpoint.explain(reply, [text]) == "it answers with the status 403, code: flagged"
+    assert endpoint.explain(reply, [text]) == "it returned status 403, code: flagged"
 
 
 class MoodyEndpoint:

@@ -133,7 +133,7 @@ def test_a_folder_that_cannot_be_created_is_named(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("no folder")
     for path in (file, file / "below"):
-        with pytest.raises(Unavailable, match=f"the data folder {re.escape(str(path))} cannot be made.*--data"):
+        with pytest.raises(Unavailable, match=f"the data folder {re.escape(str(path))} cannot be created.*--data"):
             FolderFiles(path)
 
 

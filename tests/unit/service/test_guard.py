@@ -120,7 +120,7 @@ def test_an_upload_reports_the_session_that_would_teach_another_and_stores_the_r
     export = {"user": "ann", "spaces": [{"id": "s"}], "sessions": sessions}
     result = expect(narrow(program, "ann")("POST", "/people/ann/import", {"export": export}))
     assert (result["spaces"], result["sessions"]) == (1, 1)
-    assert ["teaches its participant" in problem for problem in result["problems"]] == [True]
+    assert ["adds memories for its participant" in problem for problem in result["problems"]] == [True]
 
 
 def test_the_placeholder_participant_is_the_user_of_a_persons_space(connect):

@@ -117,7 +117,7 @@ def test_a_whole_number_is_the_name_of_its_digits(call):
         ("memories.add_many", {"memories": [{"text": "a", "metdata": {}}]}, "did you mean `metadata`"),
         ("memories.add_many", {"memories": [{"text": "a"}]}, "memories.0.user: is required"),
         ("conversations.append", {**CHAT, "messages": [{"role": "user", "txt": "a"}]}, "did you mean `text`"),
-        ("memories.add", dict.fromkeys(map(str, range(1_000))), "only these fields: user"),
+        ("memories.add", dict.fromkeys(map(str, range(1_000))), "valid fields are: user"),
         ("memories.page", {"": 1}, "no such field"),
         ("memories.update", {"id": "a"}, "give text"),
     ],

@@ -192,7 +192,7 @@ def test_all_errors_are_reported_together(monkeypatch: pytest.MonkeyPatch) -> No
         ({"authority_key": "0" * 64}, "MNEMOLOG_AUTHORITY_KEY needs MNEMOLOG_AUTHORITIES"),
         ({"authorities": "0" * 64 + ",abc"}, "must be 32 bytes in hex"),
         ({"authorities": "0" * 64, "authority_key": "x"}, "must be 32 bytes in hex"),
-        ({"authorities": "0" * 64, "authority_key": "1" * 64}, "MNEMOLOG_AUTHORITY_KEY is not the key of any of"),
+        ({"authorities": "0" * 64, "authority_key": "1" * 64}, "MNEMOLOG_AUTHORITY_KEY does not match any key in"),
         ({"grant_hours": "0"}, "MNEMOLOG_GRANT_HOURS must be 1 or more"),
     ],
 )
@@ -243,7 +243,7 @@ def test_config_check_reports_errors_and_doubtful_settings(
     assert main(["config", "check"]) == 0
     said = capsys.readouterr().out
     assert "note: MNEMOLOG_TOKEN_KEY is not set" in said
-    assert said.endswith("the settings can be used\n")
+    assert said.endswith("the settings are valid\n")
     monkeypatch.setenv("OTEL_TRACES_EXPORTER", "carrier pigeon")
     assert main(["config", "check"]) == 2
     assert "OTEL_TRACES_EXPORTER must be otlp, console or none" in capsys.readouterr().err
@@ -256,7 +256,7 @@ def test_config_check_says_that_a_folder_ignores_the_token_key(monkeypatch, caps
         monkeypatch.setenv("MNEMOLOG_KAFKA", "kafka:9092")
     monkeypatch.setenv("MNEMOLOG_TOKEN_KEY", "5e" * 32)
     assert main(["config", "check"]) == 0
-    assert ("note: MNEMOLOG_TOKEN_KEY does nothing" in capsys.readouterr().out) == is_ignored
+    assert ("note: MNEMOLOG_TOKEN_KEY has no effect" in capsys.readouterr().out) == is_ignored
 
 
 def test_every_secret_is_a_setting_that_is_not_printed() -> None:
@@ -272,21 +272,21 @@ def test_every_secret_is_a_setting_that_is_not_printed() -> None:
         ({"kafka": "kafka:9092,other:port"}, "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port"),
         ({"kafka": "kafka://kafka:9092"}, "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port"),
         ({"topic_prefix": "our topics/"}, "MNEMOLOG_TOPIC_PREFIX must be letters, digits, '.', '-' and '_'"),
-        ({"redis": "redis://redis:port/0"}, "MNEMOLOG_REDIS must be a URL of Redis"),
+        ({"redis": "redis://redis:port/0"}, "MNEMOLOG_REDIS must be a Redis URL"),
         ({"qdrant": "http://qdrant:port"}, "MNEMOLOG_QDRANT must be a URL like"),
         (
             {"kafka_sasl": "GSSAPI"},
             "SASL must be nothing, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
         ),
         ({"kafka_sasl": "PLAIN", "kafka_user": "u"}, "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and"),
-        ({"kafka_password": "p"}, "MNEMOLOG_KAFKA_SASL names no way to log in"),
+        ({"kafka_password": "p"}, "MNEMOLOG_KAFKA_SASL is not set"),
         ({"kafka_ca": "ca.pem"}, "MNEMOLOG_KAFKA_CA: nothing is encrypted, as MNEMOLOG_KAFKA_TLS is not true"),
         ({"kafka_tls": True, "kafka_key": "k.pem"}, "MNEMOLOG_KAFKA_KEY needs MNEMOLOG_KAFKA_CERTIFICATE"),
         ({"kafka_tls": True, "kafka_ca": "/nowhere"}, "MNEMOLOG_KAFKA_CA must be a file of certificates in PEM"),
         ({"redis_ca": "ca.pem"}, "MNEMOLOG_REDIS_CA: nothing is encrypted, as MNEMOLOG_REDIS is not rediss://"),
-        ({"redis": "tcp://x"}, "MNEMOLOG_REDIS must be a URL of Redis"),
-        ({"redis": "rediss://x/0?ssl_cert_reqs=none"}, "the option ssl_cert_reqs in the URL would go over ours"),
-        ({"redis": "rediss://a:b@x", "redis_user": "c"}, "MNEMOLOG_REDIS names a user or a password, and so does"),
+        ({"redis": "tcp://x"}, "MNEMOLOG_REDIS must be a Redis URL"),
+        ({"redis": "rediss://x/0?ssl_cert_reqs=none"}, "the option ssl_cert_reqs in the URL would override"),
+        ({"redis": "rediss://a:b@x", "redis_user": "c"}, "MNEMOLOG_REDIS contains a user or a password, and"),
         ({"qdrant": "http://x", "qdrant_ca": "ca.pem"}, "MNEMOLOG_QDRANT_CA: nothing is encrypted"),
     ],
 )
@@ -320,9 +320,9 @@ def test_a_certificate_and_another_key_do_not_go_together(tmp_path: Path) -> Non
     ("options", "named"),
     [
         ({"oidc_issuer": "https://id"}, "MNEMOLOG_OIDC_ISSUER needs MNEMOLOG_OIDC_AUDIENCE"),
-        ({"oidc_audience": "us"}, "MNEMOLOG_OIDC_AUDIENCE is set, but MNEMOLOG_OIDC_ISSUER names no issuer"),
-        ({"oidc_client": "us"}, "MNEMOLOG_OIDC_CLIENT is set, but MNEMOLOG_OIDC_ISSUER names no issuer"),
-        ({"oidc_client_secret": "s"}, "MNEMOLOG_OIDC_CLIENT_SECRET is set, but MNEMOLOG_OIDC_CLIENT names no client"),
+        ({"oidc_audience": "us"}, "MNEMOLOG_OIDC_AUDIENCE is set, but MNEMOLOG_OIDC_ISSUER is not set"),
+        ({"oidc_client": "us"}, "MNEMOLOG_OIDC_CLIENT is set, but MNEMOLOG_OIDC_ISSUER is not set"),
+        ({"oidc_client_secret": "s"}, "MNEMOLOG_OIDC_CLIENT_SECRET is set, but MNEMOLOG_OIDC_CLIENT is not set"),
         ({"oidc_scope": "email"}, "MNEMOLOG_OIDC_SCOPE must contain openid"),
         ({"oidc_issuer": "http://id", "oidc_audience": "us"}, "MNEMOLOG_OIDC_ISSUER must be an https:// address"),
         (
@@ -401,7 +401,7 @@ def test_a_certificate_with_a_byte_order_mark_is_refused_by_that_name(tmp_path: 
     """OpenSSL says that there is no certificate in it, and whoever looks sees one."""
     file = tmp_path / "ca.pem"
     file.write_text("-----BEGIN CERTIFICATE-----", "utf-8-sig")
-    with pytest.raises(BadConfiguration, match=r"ca\.pem is no PEM: it begins with a byte-order mark"):
+    with pytest.raises(BadConfiguration, match=r"ca\.pem is not a PEM file: it begins with a byte-order mark"):
         load({"redis": "rediss://r:1/0", "redis_ca": str(file)})
 
 

@@ -80,5 +80,8 @@ def test_guarantee_7_a_session_that_a_spaces_erasure_has_left_is_reported():
     pipeline.log.compact(0)
     pipeline.log.expire(0, 1)
     assert verify(pipeline) == [
-        f"the erasure of acme/space/{space} is finished, but has left 1 of its records, first in acme/session/{session}"
+        (
+            f"the erasure of acme/space/{space} is finished, but has left 1 of its records, "
+            f"starting in acme/session/{session}"
+        )
     ]

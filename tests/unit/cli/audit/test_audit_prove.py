@@ -58,7 +58,7 @@ def test_guarantee_7_a_message_that_stands_is_not_proved_gone(run: Run, data: Pa
     bring(data, delete_message(first))
     run("clients", "create", "--tenant", "acme")
     assert prove(first).code == 0
-    assert f"nothing of message/{second} has been erased" in prove(second).err
+    assert f"no data of message/{second} has been erased" in prove(second).err
     group = prove(f"acme/group/{first}")
     assert (group.code, "1 left in the log: what was not deleted stays" in group.err) == (1, True)
     bring(data, delete_message(second))
@@ -80,7 +80,7 @@ def test_guarantee_7_an_event_is_proved_gone_and_its_session_is_not(run: Run, da
     say(append_events(space, session, event("one")), append_events(space, session, event("two")))
     say(delete_event(space, session, 0), erase_range("session", session, "event/0"))
     assert prove(session, "--event", "0").code == 0
-    assert "nothing of event/1 has been erased" in prove(session, "--event", "1").err
+    assert "no data of event/1 has been erased" in prove(session, "--event", "1").err
     whole = prove(session)
     assert (whole.code, "2 left in the log" in whole.err) == (1, True), "its creation and the other event"
     assert run("erase", "session", session, "--tenant", "acme").code == 0

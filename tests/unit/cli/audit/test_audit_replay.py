@@ -33,7 +33,7 @@ def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> No
     assert said.startswith("erased ")
     assert "likes" not in said
     nothing = run("audit", "replay", memory, "--as-of", "1999-01-01")
-    assert (nothing.code, nothing.out) == (1, "there was nothing then\n")
+    assert (nothing.code, nothing.out) == (1, "no data existed at that time\n")
 
 
 def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: Path, tmp_path: Path) -> None:
@@ -67,4 +67,4 @@ def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2
     assert "must not be empty" in run("audit", "replay", "--tenant", "acme", "--user", "", "--as-of", "0:0").err
     assert "--agent needs --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
-    assert "leave out --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err
+    assert "cannot be combined with --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err

@@ -32,7 +32,7 @@ def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
     assert f"acme/memory/{memory}@0  memory-added  by client/sb (command command-0)" in said.out
     assert 'content: "likes tea" → "likes coffee"' in said.out
     assert run("audit", "show", f"acme/memory/{memory}") == said
-    assert run("audit", "show", memory[:-1] + "x") == (1, "", "the log has no facts about this\n")
+    assert run("audit", "show", memory[:-1] + "x") == (1, "", "the log has no matching facts\n")
 
 
 def test_a_tenant_may_be_named_beside_an_id(run: Run, memory: str) -> None:

@@ -131,7 +131,7 @@ def test_a_place_gets_every_head_also_those_it_missed(
     for _ in range(2):
         assert run("audit", "sign", *signer, *also).code == 0
     assert endpoint.taken == verifier.read_heads(tmp_path / "heads")
-    assert "must hold http" in run("audit", "sign", *signer, "--also", "ftp://x").err
+    assert "must contain http" in run("audit", "sign", *signer, "--also", "ftp://x").err
 
 
 def test_a_place_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
@@ -163,14 +163,14 @@ def test_guarantee_7_an_erasure_is_proved(
 ) -> None:
     """The receipt holds with the heads from before and after; while anything is left it says so and is no proof."""
     run("audit", "sign", *signer)
-    assert "nothing of" in run("audit", "prove-erasure", memory, "--key", signer[1]).err
+    assert "no data of" in run("audit", "prove-erasure", memory, "--key", signer[1]).err
     bring(data, delete_memory(memory))
     run("clients", "create", "--tenant", "acme")
     run("audit", "sign", *signer)
     file = tmp_path / "receipt.json"
     said = run("audit", "prove-erasure", memory, "--key", signer[1], "--out", str(file))
     reason = f"there is no vector index in {data / 'vectors'}; `mnemolog index` creates it"
-    assert (said.code, said.err) == (0, f"not looked at: vectors: {reason}\n")
+    assert (said.code, said.err) == (0, f"not searched: vectors: {reason}\n")
     trust = ["--trust", key_of(tmp_path), "--heads", str(tmp_path / "heads")]
     assert verifier.main(["receipt", str(file), *trust]) == 0
     assert capsys.readouterr().out.splitlines()[-1].startswith("incomplete: not searched: vectors")

@@ -49,8 +49,8 @@ def test_an_export_is_imported_into_a_new_folder_that_verifies(
 def test_a_part_is_exported_by_owner_stream_and_time(run: Run, tmp_path: Path, memory: str) -> None:
     """What was not asked for is not in it, and the manifest says what was."""
     whose = ("--tenant", "acme", "--agent", "bot", "--invoker", "ann")
-    assert "1 facts" in run("audit", "export", str(tmp_path / "owner"), *whose).out
-    assert "1 facts" in run("audit", "export", str(tmp_path / "stream"), "--stream", memory).out
+    assert "1 fact in" in run("audit", "export", str(tmp_path / "owner"), *whose).out
+    assert "1 fact in" in run("audit", "export", str(tmp_path / "stream"), "--stream", memory).out
     assert "3 facts" in run("audit", "export", str(tmp_path / "early"), "--until", "0:3").out
     assert "3 facts" in run("audit", "export", str(tmp_path / "late"), "--since", "0:3").out
     assert verifier.main(["export", str(tmp_path / "late")]) == 0

@@ -67,8 +67,8 @@ def test_an_error_in_an_array_is_reported_once_and_rejects_the_whole_file() -> N
     (one,) = read('[\n{"a": 1},\n{"a": \u201cb\u201d},\n{"a": 3}\n]')
     assert one.value is None
     assert "line 3, character 7: a typographic quotation mark" in one.why
-    assert "nothing of the file was taken" in one.why
-    assert "does not end" in read('[\n{"a": 1}')[0].why
+    assert "the whole file was skipped" in one.why
+    assert "unterminated array" in read('[\n{"a": 1}')[0].why
 
 
 def test_random_input_gives_only_objects_or_error_reasons() -> None:

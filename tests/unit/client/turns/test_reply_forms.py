@@ -55,7 +55,7 @@ def test_words_beside_a_call_without_a_result_are_the_answer_if_the_model_adds_n
 
 
 def test_words_that_precede_a_result_are_no_answer(desk):
-    with pytest.raises(NoAnswer, match="no words"):
+    with pytest.raises(NoAnswer, match="no text"):
         desk.run([call_with_words("pay"), SILENCE], [desk.pay])
 
 

@@ -80,7 +80,7 @@ def test_the_model_of_a_late_retry_cannot_repeat_a_call_that_was_called_off(desk
     step = desk.talk.begin_turn("Refund order 7.", idempotency_key="1").finish(call("refund"))
     desk.talk.begin_turn("Wait, I want to keep it!").finish("Fine.")
     for prefix in "ab" if way == "retry" else "b":
-        with pytest.raises(NoAnswer, match="no words"):
+        with pytest.raises(NoAnswer, match="no text"):
             desk.run([call("refund", prefix=prefix), ""], {"refund": refund})
 
     again = None if way == "retry" else desk.bind(desk.talk.regenerate(step.question))

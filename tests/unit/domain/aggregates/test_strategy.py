@@ -135,7 +135,7 @@ def test_tokens_are_a_quarter_of_the_utf8_bytes_rounded_up(content: str, tokens:
 
 def test_an_unknown_token_counting_rule_raises() -> None:
     """A rule that this code does not know stops it."""
-    with pytest.raises(ValueError, match="no rule"):
+    with pytest.raises(ValueError, match="unknown token counting rule"):
         count_tokens("x", "words.v9")
 
 

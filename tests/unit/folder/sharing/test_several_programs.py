@@ -102,11 +102,11 @@ def test_a_holder_that_cannot_serve_is_named_and_stays_the_only_writer(folder, s
     holder = start("-c", HOLD)
     with pytest.raises(FolderInUse, match="model hashing, not other"):
         Memory(folder, model="other")
-    with pytest.raises(FolderInUse, match="cannot have it with exclusive"):
+    with pytest.raises(FolderInUse, match="cannot open it with exclusive"):
         Memory(folder, exclusive=True)
     with monkeypatch.context() as patch:
         patch.setattr(protocol, "_PROTOCOL", 0)
-        with pytest.raises(FolderInUse, match="one version"):
+        with pytest.raises(FolderInUse, match="the same version"):
             Memory(folder)
     holder.send_signal(signal.SIGSTOP)
     with pytest.raises(FolderInUse, match=rf"process {holder.pid} .* suspended"):

@@ -112,7 +112,7 @@ def test_guarantee_8_a_bad_token_opens_nothing(why: str, path: str, oidc: Issuer
 
 WHY: dict[str, str] = {
     "expired": "it expired 0 s ago",
-    "not valid yet": "it is valid only in 3600 s; compare the clocks",
+    "not valid yet": "it is not valid for another 3600 s; check the clocks",
     "without an expiry": "it has no claim exp",
     "for another audience": "it is for the audience 'another', not for 'mnemolog'",
     "of another issuer": "it is from the issuer 'https://elsewhere', not 'http://127.0.0.1:",

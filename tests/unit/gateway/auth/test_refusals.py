@@ -47,7 +47,7 @@ def test_a_flood_from_many_addresses_is_one_line(caplog: pytest.LogCaptureFixtur
     """The ten with the most are named."""
     _, rest = asked(caplog, [f"192.0.2.{number}" for number in range(1, 31)], Server())
     assert rest.startswith("59 more credentials were refused")
-    assert rest.endswith("and more from 20 further addresses")
+    assert rest.endswith("and more from 20 other addresses")
 
 
 def test_reasons_are_summed_up_too(caplog: pytest.LogCaptureFixture) -> None:

@@ -51,7 +51,7 @@ def test_a_long_window_in_half_precision_runs_without_pytorch(
     """It is exported, with vectors of length 1 and windows that fit into memory; what it will not do well is said."""
     embedder = load_embedder(Settings(model=str(model), models=str(tmp_path), data=tmp_path))
     assert isinstance(embedder, OnnxEmbedder), caplog.text
-    assert "wants one prefix for queries and another for texts" in caplog.text
+    assert "expects different prefixes for queries and texts" in caplog.text
     folder = folder_for(str(model), tmp_path)
     assert ModelExport.read(folder).window == LONGEST_WINDOW
     text = " ".join(["alpha"] * 1_500 + ["beta"] * 1_500)
@@ -71,5 +71,5 @@ def test_a_model_with_code_of_its_own_is_refused_in_our_words(model: Path, tmp_p
     code = {"model_type": "theirs", "auto_map": {"AutoConfig": "theirs.Config", "AutoModel": "theirs.Model"}}
     (tmp_path / "config.json").write_text(json.dumps(config | code))
     (tmp_path / "theirs.py").write_text("raise SystemExit('foreign code was run')")
-    with pytest.raises(ForeignCodeError, match="brings code of its own, which mnemolog does not run"):
+    with pytest.raises(ForeignCodeError, match="requires custom code, which mnemolog does not run"):
         SentenceTransformerEmbedder(str(tmp_path), device="cpu")

@@ -121,8 +121,8 @@ def test_integers_that_fail_the_check_are_not_used_even_on_request(folder, speed
     monkeypatch.setattr(integer_graph, "_LARGEST_WEIGHT", 7)
     with caplog.at_level(logging.WARNING):
         assert not runs_in_integers(folder, "int8")
-    assert "runs in floats" in caplog.text
-    assert "other vectors" in caplog.text
+    assert "runs in float32" in caplog.text
+    assert "differs from the original" in caplog.text
     monkeypatch.setattr(precision, "_try_integers", lambda _: pytest.fail("the failure is remembered"))
     assert not runs_in_integers(folder)
 
@@ -147,9 +147,9 @@ def test_the_check_of_integers_notices_another_model(folder, speedups):
         moved = vector + 0.3 * np.roll(vector, 1)
         manifest["proof"][text] = (moved / np.linalg.norm(moved)).tolist()
     (folder / MANIFEST).write_text(json.dumps(manifest))
-    with pytest.raises(UnusableModelError, match="other vectors"):
+    with pytest.raises(UnusableModelError, match="differs from the original"):
         OnnxEmbedder(folder, integers=True)
-    with pytest.raises(UnusableModelError, match="other vectors"):
+    with pytest.raises(UnusableModelError, match="differs from the original"):
         load(DEFAULT_MODEL, folder.parent)
 
 

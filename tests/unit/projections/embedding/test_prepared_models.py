@@ -142,7 +142,7 @@ def test_weights_that_have_changed_are_noticed(copy: Path) -> None:
     with file.open("r+b") as weights:
         weights.seek(file.stat().st_size - (1 << 20))
         weights.write(np.full(1 << 17, 0.25, dtype=np.float32).tobytes())
-    with pytest.raises(UnusableModelError, match="other vectors"):
+    with pytest.raises(UnusableModelError, match="differs from the original"):
         OnnxEmbedder(copy)
 
 
@@ -170,9 +170,9 @@ def test_a_model_whose_export_gives_other_vectors_is_refused(tmp_path: Path, mon
         (folder / MANIFEST).write_text(json.dumps(said))
 
     monkeypatch.setattr(torch_export, "write", write)
-    with pytest.raises(UnexportableError, match="other vectors"):
+    with pytest.raises(UnexportableError, match="differs from the original"):
         prepare("acme/mini", tmp_path)
-    assert "other vectors" in str(refusal("acme/mini", tmp_path))
+    assert "differs from the original" in str(refusal("acme/mini", tmp_path))
     assert not [path for path in tmp_path.iterdir() if path.is_dir()]
     monkeypatch.setattr(prepared_models, "_read_versions", lambda: {"torch": "another"})
     assert refusal("acme/mini", tmp_path) is None
@@ -184,7 +184,7 @@ def test_an_export_is_compared_with_its_original(exported: Path) -> None:
     vectors = np.asarray(embedder.embed(texts))
     torch_export._verify(embedder, texts, vectors)
     for wrong in (vectors[::-1], vectors * np.nan):
-        with pytest.raises(UnexportableError, match="other vectors"):
+        with pytest.raises(UnexportableError, match="differs from the original"):
             torch_export._verify(embedder, texts, wrong)
 
 

@@ -75,13 +75,13 @@ def test_retention_status_lists_hidden_data_and_where_erased_data_remains(data: 
     """With a look through the log where it is asked for."""
     bring(data, sample_commands.create_space("u1", deduplication_key="k"))
     made(run("tokens", "create", "--tenant", "acme", "--user", "u1", "--json"))
-    assert run("retention", "status").out == "nothing is hidden and waits for erasure\n"
+    assert run("retention", "status").out == "no hidden data is awaiting erasure\n"
     (data / "vectors" / "shard").mkdir(parents=True)
     (data / "vectors" / "shard" / "soiled").touch()
     said = run("retention", "status", "--log")
     assert said.code == 0
     assert "vectors: 1 index whose own log may contain erased vectors" in said.out
-    assert "commands: 2 commands, which contain their data" in said.out
+    assert "commands: 2 commands that may contain erased data" in said.out
     rows = json.loads(run("retention", "status", "--json").out)
     assert [(row["tenant"], row["kind"], row["count"]) for row in rows] == [(None, "vectors", 1)]
 

@@ -76,7 +76,7 @@ def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pyte
     assert [row["actor"] for row in shown(run, "--since", to_text(NOON + 1), "--tenant", "acme")] == ["token/t"]
     said = run("audit", "usage", "--limit", "1")
     assert said.out.endswith("acme  token/t  search of agent bot invoker bob: 3 calls, 7 found\n")
-    assert said.err == "2 older records are not shown; see --limit\n"
+    assert said.err == "2 older records not shown; see --limit\n"
     assert run("audit", "usage", "--tenant", "nobody").code == 1
     assert run("audit", "usage", "--since", "once").code == 2
     assert run("audit", "usage", "--limit", "0").code == 2
@@ -103,7 +103,7 @@ def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> No
     decided(run)
     counted = made(run("retention", "sweep", "--dry-run", "--json"))["records"]
     assert counted == [{"tenant": "acme", "category": "usage records", "count": 1}]
-    assert run("retention", "sweep").out == "acme: 1 usage records deleted\n"
+    assert run("retention", "sweep").out == "acme: 1 usage record deleted\n"
     assert [(row["tenant"], row["first"]) for row in shown(run)] == [("bolt", to_text(old)), ("acme", to_text(young))]
 
 
@@ -113,7 +113,7 @@ def test_zero_days_delete_every_record_whose_hour_is_over(data: Path, run: Run) 
     keep(data, used(ANN, now() - HOUR), used(ANN, now()))
     bring(data, sample_commands.set_retention(usage_log_days=0))
     decided(run)
-    assert run("retention", "sweep", "--as-of", to_text(now() // HOUR * HOUR)).out == "acme: 1 usage records deleted\n"
+    assert run("retention", "sweep", "--as-of", to_text(now() // HOUR * HOUR)).out == "acme: 1 usage record deleted\n"
     assert len(shown(run)) == 1
 
 
@@ -154,7 +154,7 @@ def test_an_erased_tenant_leaves_only_counts_without_owners(data: Path, run: Run
     """Without the names of whom; another tenant's records stay as they are."""
     decided(run)
     keep(data, used(UsageScope(), NOON), used(ANN, NOON), used(ANN, NOON, tenant="bolt"))
-    assert "1 usage records" in run("erase", "tenant", "acme").out
+    assert "1 usage record erased" in run("erase", "tenant", "acme").out
     assert [(row["tenant"], len(row["scope"])) for row in shown(run)] == [("acme", 0), ("acme", 0), ("bolt", 2)]
 
 
@@ -174,7 +174,7 @@ def test_a_tenants_erasure_leaves_the_reads_of_its_owners_however_quick_the_eras
         return left
 
     monkeypatch.setattr(ErasablePeople, "hide", hide_and_erase)
-    assert "1 usage records" in run("erase", "tenant", "acme").out
+    assert "1 usage record erased" in run("erase", "tenant", "acme").out
     assert [(row["actor"], row["scope"]) for row in shown(run)] == [("client/a", {})]
 
 

@@ -128,4 +128,4 @@ def test_the_shell_shows_other_spellings_when_there_is_nothing_else(tmp_path, ca
     assert main(command) == 0
     assert f"Other spellings, which stay: 1\n  possible    {entry.id}" in capsys.readouterr().out
     assert main([*command, "--include", entry.id, "--apply"]) == 0
-    assert "Erased for good: memories 1, messages 0." in capsys.readouterr().out
+    assert "Permanently erased 1 memory and 0 messages." in capsys.readouterr().out

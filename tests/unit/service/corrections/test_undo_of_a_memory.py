@@ -91,7 +91,7 @@ def test_a_selection_that_names_nothing_says_why(memory):
         ({"memory": "nonsense"}, NotFound, "no memory with this id"),
         ({"memory": entry.id, "version": 9}, NotFound, "no version 9"),
         ({"memory": entry.id, "version": 2}, Invalid, undone.id),
-        ({"conversation": "chat", "version": 1}, Invalid, "needs the `memory`"),
+        ({"conversation": "chat", "version": 1}, Invalid, "requires `memory`"),
         ({"of": undone.id, "answers_since": "2026-01-01"}, Invalid, "a reversal"),
         ({"memory": entry.id, "answers_since": "2026-01-02", "answers_until": "2026-01-01"}, Invalid, "answers_since"),
     ):
@@ -167,7 +167,7 @@ def test_the_shell_names_the_people_and_shows_its_progress(memory, shared_folder
     command = ["undo", "--memory", rule.id, "--version", "1", "--user", SHARED, *where]
 
     assert main(command) == 0
-    assert "People who were told it: 5\n  person-0, person-1, " in capsys.readouterr().out
+    assert "Users who received it: 5\n  person-0, person-1, " in capsys.readouterr().out
 
     assert main([*command, "--apply", "--json"]) == 0
     printed = capsys.readouterr()

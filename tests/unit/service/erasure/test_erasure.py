@@ -117,7 +117,7 @@ def test_similar_names_are_shown_only_to_permitted_callers_and_never_erased(offi
     assert office.read_log().count("OTHER") == 6
     with pytest.raises(ServiceError, match=r"memories\.ann"):
         office.call("people.erase", user="ann")
-    with pytest.raises(ServiceError, match=r"of this person$"):
+    with pytest.raises(ServiceError, match=r"about this user$"):
         office.call("people.preview", user="a.n")
 
 

@@ -35,7 +35,7 @@ def test_only_what_this_person_and_agent_said_is_searched(call, context, say, fi
     assert find("tea") == ["tea of ann"]
     assert call("memories.search", query="tea", user="ann")["items"] == []
     for operation in ("recall.search_messages", "recall.context"):
-        with pytest.raises(ServiceError, match="nobody else"):
+        with pytest.raises(ServiceError, match="cannot act for another"):
             call(operation, context("bob"), query="tea", user="ann")
 
 

@@ -219,7 +219,7 @@ def test_no_conversation_and_no_view_has_the_shared_name(memory):
     ):
         with pytest.raises(Invalid, match="has only memories"):
             write()
-    with pytest.raises(NotAllowed, match="nobody can act as"):
+    with pytest.raises(NotAllowed, match="shared is reserved"):
         memory.for_user(SHARED).list()
     assert [person.user for person in memory.people()] == ["ann"]
 

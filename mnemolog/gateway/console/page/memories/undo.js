@@ -198,7 +198,7 @@ const renderList = (title, items, render) =>
 
 /** Return the tool calls that may have rested on what is undone. The chat route stores only a call's id. */
 function renderCalls(calls) {
-  return renderList("Tool calls to check, which no undo takes back", calls, (call) => {
+  return renderList("Tool calls to check, which an undo cannot reverse", calls, (call) => {
     const text = call.tool === null ? `The call ${call.call} on the chat route` : `${call.tool}(${call.text})`;
     return h(
       "li.hit",

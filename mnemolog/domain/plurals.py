@@ -1,0 +1,21 @@
+"""Counts with the right plural, for messages and command output."""
+
+from __future__ import annotations
+
+
+def format_count(count: int, noun: str) -> str:
+    """Return a count with its noun, such as `1 memory` or `1,200 memories`. The noun is singular and regular."""
+    if count == 1:
+        return f"1 {noun}"
+    if noun.endswith("y") and not noun.endswith(("ay", "ey", "oy")):
+        return f"{count:,} {noun[:-1]}ies"
+    if noun.endswith(("s", "x", "ch", "sh")):
+        return f"{count:,} {noun}es"
+    return f"{count:,} {noun}s"
+
+
+def make_singular(category: str) -> str:
+    """Return the singular of a category in a report, such as `memories` or `usage records`."""
+    if category.endswith("ies"):
+        return category.removesuffix("ies") + "y"
+    return category.removesuffix("s")
