@@ -12,7 +12,7 @@ from mnemolog.projections.messages.table import NONE, PREVIOUS, MessageTable, Pl
 from mnemolog.projections.messages.token_vectors import match_tokens
 from mnemolog.projections.messages.vectors import TableVectors
 from mnemolog.recall.calibration.fitting import CHANGE, LASTING, SECRET, TOLD_KINDS, Calibration, Matrix
-from mnemolog.recall.history.statement_texts import flag_first_person
+from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, flag_first_person
 from mnemolog.recall.weights import WEIGHTS
 
 _PLAIN_BYTES = 100
@@ -29,6 +29,8 @@ class Probes:
         """The value of each probe, by a message's position."""
         self.in_first_person: set[int] = set()
         """The probed messages that have a word such as "I"."""
+        self.statements: set[int] = set()
+        """The probed messages that seem to tell a lasting fact about their writer."""
 
     @property
     def size(self) -> int:
@@ -57,8 +59,14 @@ class Probes:
         values[:, TOLD_KINDS] /= np.sqrt(excess)[:, None]
         values[:, CHANGE] /= np.sqrt(excess)
 
+        # No examples cover all facts, so a plain sentence about oneself always counts, though it may rank last.
+        lengths = table.length[places]
+        is_plain = in_first_person & ~table.asks[places] & (lengths <= WEIGHTS.short_reply_bytes)
+        is_lasting = (values[:, LASTING] >= WEIGHTS.least_lasting) & (in_first_person | (lengths <= UNCUT_CHARACTERS))
+
         has_vectors = ~np.isnan(values).any(axis=1)
         self.values.update(zip(places[has_vectors].tolist(), values[has_vectors], strict=True))
+        self.statements.update(places[has_vectors & (is_plain | is_lasting)].tolist())
         self.in_first_person.update(places[in_first_person].tolist())
 
     async def _probe(self, places: Places, calibration: Calibration) -> Matrix:

@@ -40,6 +40,10 @@ class Phrases:
         self._longest = max(map(len, self._phrases))
         self._first_words = {phrase[0] for phrase in self._phrases}
 
+    def collect_words(self) -> set[str]:
+        """Return the words of all phrases."""
+        return {word for phrase in self._phrases for word in phrase}
+
     def match(self, words: Words, start: int = 0) -> int:
         """Return the number of words of the longest phrase that begins at `start`, or 0."""
         if start >= len(words) or words[start] not in self._first_words:
@@ -181,6 +185,10 @@ def is_small_talk(text: str) -> bool:
     if not (words := split_words(text)):
         return True
 
+    # Most texts soon have a word of no list. Only the last word may be one: the name of whoever is greeted.
+    if not _collect_chatter_words().issuperset(map(_shorten_stretched, words[:-1])):
+        return False
+
     plain = tuple(_shorten_stretched(word) for word in words)
     ends_with_name = text.rsplit(maxsplit=1)[-1][0].isupper() and not has_question(text)
     for vocabulary in map(load_vocabulary, LANGUAGES):
@@ -191,6 +199,11 @@ def is_small_talk(text: str) -> bool:
         if not rest or addresses_somebody:
             return True
     return False
+
+
+@cache
+def _collect_chatter_words() -> frozenset[str]:
+    return frozenset().union(*(load_vocabulary(language).chatter.collect_words() for language in LANGUAGES))
 
 
 def is_pleasantry(text: str) -> bool:

@@ -30,7 +30,7 @@ from mnemolog.recall.calibration.fitting import (
 )
 from mnemolog.recall.history.reader import Rows
 from mnemolog.recall.history.snapshot import History
-from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, cut_question, cut_statement
+from mnemolog.recall.history.statement_texts import cut_question, cut_statement
 from mnemolog.recall.ranking.selection import choose_among_copies
 from mnemolog.recall.weights import WEIGHTS
 
@@ -73,7 +73,7 @@ async def _find_statements(history: History, among: Mask, calibration: Calibrati
 
     candidates = places[np.argsort(table.time[places], kind="stable")].tolist()
     await probes.add(candidates, calibration)
-    return np.array([place for place in candidates if _seems_statement(history, place)], np.intp)
+    return np.array([place for place in candidates if place in probes.statements], np.intp)
 
 
 def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
@@ -83,18 +83,6 @@ def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
     need = WEIGHTS.needed_kind * needs @ probes[TOLD_KINDS]
     similarity = WEIGHTS.statement_cosine / (1 - encoding.chance.usual) * np.asarray(encoding.vector)
     return np.array([probes[LASTING] + need + similarity, probes[LASTING] + probes[CHANGE]], np.float32)
-
-
-def _seems_statement(history: History, place: int) -> bool:
-    table, probes = history.table, history.probes
-    if place not in probes.values:
-        return False
-
-    is_lasting = probes.values[place][LASTING] >= WEIGHTS.least_lasting
-    if place not in probes.in_first_person:
-        return bool(is_lasting and table.length[place] <= UNCUT_CHARACTERS)
-    # No examples cover all facts, so a plain sentence about oneself always counts, though it may rank last.
-    return bool(is_lasting or (table.length[place] <= WEIGHTS.short_reply_bytes and not table.asks[place]))
 
 
 class StatementRanking:
@@ -111,10 +99,11 @@ class StatementRanking:
         values = np.array([history.probes.values[place] for place in places.tolist()])
         self._in_first_person = np.array([place in history.probes.in_first_person for place in places.tolist()])
         self._change = values[:, CHANGE]
-        self._kinds = np.maximum(values[:, TOLD_KINDS], 0)
-        self._main_kinds = self._kinds.argmax(axis=1)
+        kinds = np.maximum(values[:, TOLD_KINDS], 0)
+        self._main_kinds = kinds.argmax(axis=1)
+        self._kind_values = kinds.max(axis=1)
 
-        need = (self._kinds * np.maximum(turn, 0)).sum(axis=1)
+        need = (kinds * np.maximum(turn, 0)).sum(axis=1)
         self._scores = values[:, LASTING] + WEIGHTS.needed_kind * need + WEIGHTS.statement_cosine * cosines[places]
         self._choose()
 
@@ -147,7 +136,7 @@ class StatementRanking:
     def _choose(self) -> None:
         """Rank the statements that are left, and group each of the best with the later ones that may change it."""
         self._ranked = self._rank()
-        self._groups = [[*self._find_later(number), number] for number in self._ranked[: self._count]]
+        self._groups = self._group_with_changes(np.array(self._ranked[: self._count], np.intp))
 
     def _rank(self) -> list[int]:
         """Return the numbers of the best statements. Of equal texts, only the newest counts."""
@@ -155,19 +144,24 @@ class StatementRanking:
         numbers = numbers[choose_among_copies(self._table.text_number[self._places[numbers]], numbers)]
         return list(numbers[select_top(self._scores[numbers], len(numbers))].tolist())
 
-    def _find_later(self, number: int) -> list[int]:
-        """Return the later statement that most clearly changes this one, and the newest that may. Newest first."""
-        later = slice(number + 1, None)
-        shared_kind = np.minimum(self._kinds[later], self._kinds[number]).max(axis=1) * self._is_left[later]
-        shared_kind *= self._main_kinds[later] == self._main_kinds[number]
-        changes = shared_kind * self._change[later]
-        clearest = changes.max(initial=WEIGHTS.least_change)
+    def _group_with_changes(self, best: Places) -> list[list[int]]:
+        """Group each with the later statement that most clearly changes it, and the newest that may. Newest first."""
+        # Each array has a row for each of the best, and a column for each statement.
+        numbers = np.arange(len(self._places))
+        is_later_alike = (numbers > best[:, None]) & (self._main_kinds == self._main_kinds[best, None]) & self._is_left
+        shared_kind = np.minimum(self._kind_values, self._kind_values[best, None]) * is_later_alike
+        changes = shared_kind * self._change
+        clearest = changes.max(axis=1, initial=WEIGHTS.least_change, keepdims=True)
 
         # "I live in Rome" has no word of change, but is surely of the same kind as an earlier home.
-        may_change = (shared_kind >= WEIGHTS.sure_kind) & self._in_first_person[later]
-        may_change |= changes >= max(clearest * WEIGHTS.rival_change, WEIGHTS.least_change)
-        offsets = {*np.flatnonzero(may_change)[-1:].tolist(), *np.flatnonzero(changes == clearest)[-1:].tolist()}
-        return [number + 1 + offset for offset in sorted(offsets, reverse=True)]
+        may_change = (shared_kind >= WEIGHTS.sure_kind) & self._in_first_person
+        may_change |= changes >= np.maximum(clearest * WEIGHTS.rival_change, WEIGHTS.least_change)
+
+        # Without such a change, a statement gets its own number.
+        newest_change = np.where(may_change, numbers, best[:, None]).max(axis=1)
+        clearest_change = np.where(changes == clearest, numbers, best[:, None]).max(axis=1)
+        groups = np.column_stack([newest_change, clearest_change, best]).tolist()
+        return [sorted(set(group), reverse=True) for group in groups]
 
     async def _read(self, numbers: list[int]) -> None:
         """Read the rows of statements, and leave out those that may not be shown."""

@@ -25,7 +25,7 @@ from mnemolog.integrations.openai_agents import MnemologSession
 from tests.support.turn_drivers.base import CALL, RESULT, Driver
 
 
-class _Model(Model):
+class ScriptedModel(Model):
     def __init__(self, script):
         self._script = script
 
@@ -52,7 +52,7 @@ class OpenAIDriver(Driver):
         tool = function_tool(lambda: RESULT, name_override="track")
         # A guardrail beside the model is the SDK's default, and makes each question pending.
         guardrails = guardrails or [InputGuardrail(lambda *_: GuardrailFunctionOutput(None, tripwire_triggered=False))]
-        agent = Agent(name="Shop", model=_Model(self.script), tools=[tool], input_guardrails=guardrails)
+        agent = Agent(name="Shop", model=ScriptedModel(self.script), tools=[tool], input_guardrails=guardrails)
         config = session.recall(RunConfig(tracing_disabled=True), timezone=lambda context: context["zone"])
         items = [{"role": "user", "content": text} for text in texts]
         asyncio.run(Runner.run(agent, items, session=session, run_config=config, context={"zone": self.timezone}))
