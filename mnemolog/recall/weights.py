@@ -17,7 +17,7 @@ class Weights:
     """The floor for the readable share of a query, which scales meaning. It orders the texts that no word matches."""
 
     # Messages. Neighbours are the previous message, the one before it, the next, and the one after that.
-    neighbours: tuple[float, ...] = (0.2, 0.1, 0.1, 0.05)
+    neighbours: tuple[float, ...] = (0.25, 0.15, 0.15, 0.1)
     after_question: float = 0.6
     """The weight of the previous message if it asks something."""
     alone: float = 1.0
