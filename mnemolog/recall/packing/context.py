@@ -13,6 +13,7 @@ from datetime import datetime, tzinfo
 from typing import NamedTuple
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
+from mnemolog.projections.shared_work import share_work
 from mnemolog.recall.language.lists import ENGLISH
 from mnemolog.recall.packing.lines import (
     WISH_LABEL,
@@ -99,8 +100,9 @@ def pack_context(
         may_resume=candidates.may_resume and bool(candidates.ending),
         memory_items=(pinned_count + most_items) // 2,
     )
-    for pack_section in SECTIONS:
-        pack_section(packer, offer)
+    with share_work():  # All passages are cut for the same few queries.
+        for pack_section in SECTIONS:
+            pack_section(packer, offer)
 
     # 3. The text.
     lines, separators, body_tokens = _lay_out(packer, pinned_count, candidates.messages, room)

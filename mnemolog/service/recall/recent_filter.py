@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Iterable, Sequence
 from functools import cache
 
@@ -30,7 +31,7 @@ from mnemolog.service.recall.source_filter import SourceFilter
 _NEWEST_MESSAGES = 60
 _CHAT_MESSAGES = 200
 """A longer chat is not checked, so its answers stay out."""
-_MOST_HOPS = 3
+_MOST_HOPS, _MOST_SOURCES = 3, 300
 """How far a word is followed from answer to answer."""
 _END_OF_TIME = 1 << 62
 
@@ -48,26 +49,22 @@ class RecentFilter:
 
     async def select(self, hits: Sequence[RankedMessage]) -> list[RankedMessage]:
         """Return the hits that may be shown."""
+        # 1. Read the newest messages, which may hold a request to forget, and the sources of the answers.
         rows = [hit.message for hit in hits]
         newest = await self._ports.provenance.find_before(*self._scope, _END_OF_TIME, _NEWEST_MESSAGES)
         self._messages = {row["id"]: row for row in newest}
         sources = await self._read_sources([row for row in rows if row["role"] == "ASSISTANT"])
         self._messages = {row["id"]: row for row in rows} | self._messages
 
+        # 2. Find out which of all these are kept out of prompts.
         learned = [row for row in self._messages.values() if "piece" in row and row["role"] == "USER"]
         outdated = await find_corrections(self._ports, self._scope.tenant, learned, self._memories.values())
         filtered_ids = await self._find_filtered()
         clean_ids = await self._find_clean_answers(rows, sources, filtered_ids | outdated.retracted | outdated.closed)
 
+        # 3. Apply the rules. A short reply goes with its question.
         filtered_chats = {row["group"] for row in (*newest, *rows) if row["id"] in filtered_ids}
-        forgotten_until = _date_forgetting(learned, outdated)
-        shown_ids = {
-            row["id"]
-            for row in rows
-            if row["group"] not in filtered_chats
-            and row.get("said", row["created"]) > forgotten_until
-            and (row["role"] != "ASSISTANT" or row["id"] in clean_ids)
-        }
+        shown_ids = _select_ids(rows, filtered_chats, _date_forgetting(learned, outdated), clean_ids)
         return [hit for hit in hits if shown_ids.issuperset([hit.message["id"], *hit.only_with])]
 
     async def _read_sources(self, answers: Sequence[MessageRow]) -> dict[str, set[str]]:
@@ -75,18 +72,16 @@ class RecentFilter:
         names = list({row["group"] for row in answers})
         chats = dict(zip(names, await gather(map(self._read_chat, names)), strict=True))
         answers = [row for row in answers if _is_complete(chats[row["group"]])]
+        if not answers:
+            return {}
 
         sources = {row["id"]: {other["id"] for other in chats[row["group"]]} | _list_given(row) for row in answers}
         await self._load(set().union(*sources.values()))
         for _ in range(_MOST_HOPS):
-            added: set[str] = set()
-            for answer in answers:
-                further = self._trace_words(answer, sources[answer["id"]]) - sources[answer["id"]]
-                sources[answer["id"]] |= further
-                added |= further
-            if not added:
+            further = await asyncio.to_thread(self._trace_answers, answers, sources)
+            if not further:
                 break
-            await self._load(added)
+            await self._load(further)
         return sources
 
     async def _read_chat(self, name: str) -> Sequence[MessageRow]:
@@ -100,12 +95,26 @@ class RecentFilter:
         self._messages.update((row["id"], row) for row in rows)
         return rows
 
-    def _trace_words(self, answer: MessageRow, source_ids: Iterable[str]) -> set[str]:
+    def _trace_answers(self, answers: Sequence[MessageRow], sources: dict[str, set[str]]) -> set[str]:
+        """Extend each answer's `sources` by one hop, and return the ids that were added."""
+        added: set[str] = set()
+        for answer in answers:
+            own = sources[answer["id"]]
+            further = self._trace_words(answer, own) - own if len(own) < _MOST_SOURCES else set()
+            own |= further
+            added |= further
+        return added
+
+    def _trace_words(self, answer: MessageRow, source_ids: set[str]) -> set[str]:
         """Return what was given to the other answers from which one may have a word that its user has not said."""
         sources = [self._messages[identifier] for identifier in source_ids if identifier in self._messages]
+        relays = [row for row in sources if not _list_given(row) <= source_ids]
+        if not relays:
+            return set()
+
         asked = [row for row in sources if row["role"] == "USER" and row["group"] == answer["group"]]
         words = self._find_words(answer["content"]).difference(*(self._find_words(row["content"]) for row in asked))
-        relays = [row for row in sources if _list_given(row) and words & self._find_words(row["content"])]
+        relays = [row for row in relays if words & self._find_words(row["content"])]
         return set().union(*map(_list_given, relays))
 
     async def _load(self, ids: set[str]) -> None:
@@ -162,6 +171,17 @@ class RecentFilter:
     def _shares_word(self, answer: MessageRow, message_ids: Iterable[str]) -> bool:
         words = self._find_words(answer["content"])
         return any(words & self._find_words(self._messages[identifier]["content"]) for identifier in message_ids)
+
+
+def _select_ids(
+    rows: Sequence[MessageRow], filtered_chats: set[str], since: int, clean_answer_ids: set[str]
+) -> set[str]:
+    ids = set()
+    for row in rows:
+        is_clean = row["role"] != "ASSISTANT" or row["id"] in clean_answer_ids
+        if is_clean and row["group"] not in filtered_chats and row.get("said", row["created"]) > since:
+            ids.add(row["id"])
+    return ids
 
 
 def _list_given(row: MessageRow) -> set[str]:
