@@ -253,7 +253,7 @@ async def _collect(history: History, visible: Visibility, plan: Plan, ranked: _R
 
     # What comes unasked. Without a calibration, no probe could keep secrets out of it.
     if ranked.statements:
-        hits += await ranked.statements.collect()
+        hits += await ranked.statements.collect(hits, plan.question.recent_tokens)
     if "recent" in plan.sources and history.calibration:
         hits += await collect_recent(history, visible.offerable, plan.question, hits)
     return hits

@@ -141,8 +141,11 @@ class _Matrix:
         return products
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
-        pages = np.array_split(places, len(places) * directions.shape[1] // _SCANNED_NUMBERS + 1)
-        products = np.hstack([np.vecdot(self._codes[page].astype(np.float32), directions[:, None]) for page in pages])
+        products = np.empty((len(directions), len(places)), np.float32)
+        step = max(_SCANNED_NUMBERS // directions.shape[1], 1)  # So small a product takes only one core.
+        for start in range(0, len(places), step):
+            page = slice(start, start + step)
+            products[:, page] = directions @ self._codes.take(places[page], axis=0).astype(np.float32).T
         return np.concatenate([places[select_top(row, count)] for row in products * self._scales[places]])
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:

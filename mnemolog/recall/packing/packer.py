@@ -11,7 +11,7 @@ from mnemolog.projections.words.splitting import has_question
 from mnemolog.recall.language.passages import add_last_question, find_passage
 from mnemolog.recall.packing.lines import GAP_TOKENS, HEADING_TOKENS, ContextLine, Unit, identify_text
 from mnemolog.recall.packing.outlines import make_outline
-from mnemolog.recall.packing.token_count import estimate_tokens
+from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tokens
 
 _INCOMPLETE = " (incomplete: the rest did not fit)"
 _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
@@ -96,7 +96,7 @@ class Packer:
     def measure(self, unit: Unit) -> int:
         """Return the tokens of a unit's lines."""
         if (key := (unit[0].id, unit[0].text, len(unit))) not in self._measured:
-            self._measured[key] = sum(estimate_tokens(line.render(self._zone)) for line in unit)
+            self._measured[key] = sum(estimate_recurring(line.render(self._zone)) for line in unit)
         return self._measured[key]
 
     def estimate(self, unit: Unit) -> int:

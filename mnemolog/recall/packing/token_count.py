@@ -32,6 +32,19 @@ _SCRIPT_RATES = [
 ]
 """Tokens for each character. Any other character counts as its bytes, which no tokenizer exceeds."""
 _ASCII = re.compile("[\x00-\x7f]+")
+_MOST_CACHED_TEXTS = 4_096
+_estimates: dict[int, int] = {}
+"""By the hash of a text, so that no erased text stays in memory."""
+
+
+def estimate_recurring(text: str) -> int:
+    """Return `estimate_tokens` through a cache. Most lines of a context were in an earlier one, too."""
+    key = hash(text)
+    if (tokens := _estimates.get(key)) is None:
+        if len(_estimates) >= _MOST_CACHED_TEXTS:
+            _estimates.clear()
+        tokens = _estimates[key] = estimate_tokens(text)
+    return tokens
 
 
 def estimate_tokens(text: str) -> int:

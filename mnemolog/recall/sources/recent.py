@@ -19,20 +19,20 @@ from mnemolog.domain.ports.search import MessageQuestion, RankedMessage, Source
 from mnemolog.projections.messages.table import NONE, Mask, select_top
 from mnemolog.recall.history.snapshot import History
 from mnemolog.recall.language.passages import add_last_question
+from mnemolog.recall.sources.room import may_leave_room
 from mnemolog.recall.weights import WEIGHTS
 
 _ENDING_MESSAGES = 4
 _OPENING_TURNS = 2
 _BEGINNING_CHARACTERS, _END_CHARACTERS = 180, 120
 _WORD_AT_END, _WORD_AT_START = re.compile(r"\s\S{0,20}\Z"), re.compile(r"\A\S{0,20}\s")
-_DATE_TOKENS, _TOKEN_CHARACTERS, _LINE_SHARE = 11, 4, 5
 
 
 async def collect_recent(
     history: History, among: Mask, question: MessageQuestion, found: Sequence[RankedMessage]
 ) -> list[RankedMessage]:
     """Return the recent messages, newest first. Nothing is read if the lines that were `found` leave no room."""
-    has_room = _may_have_room(found, question.recent_tokens)
+    has_room = may_leave_room(found, question.recent_tokens)
     if not has_room and len(question.turn.encode()) > WEIGHTS.resuming_bytes:
         return []
 
@@ -64,13 +64,6 @@ def _add_question(
         return [hit] if is_clear_alone else []
     reply = hit if is_clear_alone else hit._replace(only_with=(shown[asked]["id"],))
     return [reply, hit._replace(message=_keep_question(shown[asked]))]
-
-
-def _may_have_room(found: Sequence[RankedMessage], budget: int) -> bool:
-    """Estimate whether some lines leave room in a budget. Packing cuts a long one to its share."""
-    lengths = {hit.message["id"]: len(hit.message["content"]) for hit in found}
-    tokens = sum(min(_DATE_TOKENS + length // _TOKEN_CHARACTERS, budget // _LINE_SHARE) for length in lengths.values())
-    return tokens < WEIGHTS.surely_full * budget
 
 
 def _list_ending(history: History, newest: Sequence[int], question: MessageQuestion) -> list[int]:

@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import chain
 
 import numpy as np
@@ -30,11 +31,14 @@ from mnemolog.recall.calibration.fitting import (
 )
 from mnemolog.recall.history.reader import Rows
 from mnemolog.recall.history.snapshot import History
-from mnemolog.recall.history.statement_texts import cut_question, cut_statement
+from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, cut_question, cut_statement
 from mnemolog.recall.ranking.selection import choose_among_copies
+from mnemolog.recall.sources.room import estimate_line, may_leave_room
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUNDS = 5
+_RESERVES = 1.25
+"""A crowded context is offered statements for this multiple of their reserve, as some are matches already."""
 _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
 """A turn's candidates in a long history: the best in each of two directions, and the newest."""
 _ALL_UP_TO_MESSAGES = 250
@@ -109,20 +113,29 @@ class StatementRanking:
 
     def list_likely_places(self) -> list[int]:
         """Return the positions of the messages that `collect` will probably read."""
-        numbers = [*self._ranked[: self._count * 3 // 2], *chain(*self._groups)]
+        numbers = [*self._ranked[: self._count + 2], *chain(*self._groups)]
         return self._history.add_questions(self._places[numbers].tolist())
 
-    async def collect(self) -> list[RankedMessage]:
-        """Return the best statements that may be shown, each after the later ones that may change it."""
+    async def collect(self, matches: Sequence[RankedMessage], budget: int) -> list[RankedMessage]:
+        """Return the best statements that may be shown, each after the later ones that may change it.
+
+        If the `matches` fill the `budget`, only those are checked that may fit the reserve. A budget of 0 is unknown.
+        """
+        is_crowded = budget > 0 and not may_leave_room(matches, budget)
         for attempt in range(_ROUNDS):
             if attempt:
                 self._choose()
-            # Reading ahead keeps the rounds few if many are left out.
-            ranked = self._ranked[: self._count << max(attempt - 1, 0)]
-            await self._read(list(dict.fromkeys(chain(ranked, *self._groups))))
+            if is_crowded:
+                self._groups = self._select_short(_RESERVES * WEIGHTS.statement_reserve * budget)
+
+            # From the third round on, reading ahead keeps the rounds few.
+            ahead = self._ranked[: self._count << (attempt - 1)] if attempt > 1 else []
+            await self._read(list(dict.fromkeys(chain(ahead, *self._groups))))
             if self._is_left[list(chain(*self._groups))].all():
                 break
+        return self._list_hits()
 
+    def _list_hits(self) -> list[RankedMessage]:
         hits: dict[str, RankedMessage] = {}
         for rank, group in enumerate(self._groups):
             later_ids: tuple[str, ...] = ()
@@ -137,6 +150,17 @@ class StatementRanking:
         """Rank the statements that are left, and group each of the best with the later ones that may change it."""
         self._ranked = self._rank()
         self._groups = self._group_with_changes(np.array(self._ranked[: self._count], np.intp))
+
+    def _select_short(self, tokens: float) -> list[list[int]]:
+        """Return the best groups whose statement may be short enough to displace a match, up to so many tokens."""
+        groups = []
+        for group in self._groups:
+            length = int(self._table.length[self._places[group[-1]]])
+            may_be_cut = length > UNCUT_CHARACTERS
+            if tokens > 0 and (may_be_cut or estimate_line(length) <= WEIGHTS.short_statement_tokens):
+                groups.append(group)
+                tokens -= 0 if may_be_cut else estimate_line(length)
+        return groups
 
     def _rank(self) -> list[int]:
         """Return the numbers of the best statements. Of equal texts, only the newest counts."""
