@@ -99,7 +99,7 @@ class ImportReport:
             f"kept the form in which an earlier release imported {names}. To {benefit}, import again with --new-form"
         )
 
-    def add_new_forms(self, count: int, sources: str) -> None:
+    def add_new_forms(self, count: int, sources: str = "files") -> None:
         """Say that memories of an earlier release are replaced, although their `sources` have not changed."""
         if count:
             memories = "memory" if count == 1 else "memories"
