@@ -194,5 +194,5 @@ def test_a_subject_as_question_is_stripped_at_the_edge_but_not_in_the_log():
     assert decode_command(stored).command.parts[0].question == "message/m1"
 
 
-def test_an_import_has_no_reply_to():
-    assert NewMessage.model_fields.keys() - Said.model_fields.keys() == {"reply_to"}
+def test_an_imported_message_lacks_only_the_fields_that_instruct_the_sequencer():
+    assert NewMessage.model_fields.keys() - Said.model_fields.keys() == {"reply_to", "expected"}
