@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -24,7 +24,7 @@ from mnemolog.producers.errors import CLOSED, Unavailable
 from mnemolog.producers.events import MemoryEvent, TurnEvent
 from mnemolog.producers.prepared_commands import prepare_event
 from mnemolog.producers.receipt import Receipt
-from mnemolog.producers.results import collect_outcomes, report_lost
+from mnemolog.producers.results import collect_outcomes, list_receipts, report_lost
 from mnemolog.producers.transport import Transport, can_buffer
 
 if TYPE_CHECKING:
@@ -116,9 +116,10 @@ class AsyncPublisher:
         (outcome,) = await self.outcomes([receipt], timeout)
         return outcome
 
-    async def outcomes(self, receipts: Sequence[Receipt], timeout: float = 30.0) -> list[Outcome]:  # noqa: ASYNC109 -- as in `Publisher`
+    async def outcomes(self, receipts: Iterable[Receipt], timeout: float = 30.0) -> list[Outcome]:  # noqa: ASYNC109 -- as in `Publisher`
         """Return the outcomes of several commands in their order, as `Publisher.outcomes` does. Raises Timeout."""
         self._reset_after_fork()
+        receipts = list_receipts(receipts)
         deadline = time.monotonic() + timeout
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):

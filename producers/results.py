@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from mnemolog.domain.values.outcomes import Outcome
-from mnemolog.producers.errors import NotPublished, PublishError, Timeout
+from mnemolog.producers.errors import Invalid, NotPublished, PublishError, Timeout
 from mnemolog.producers.receipt import Receipt
 
 _TIMEOUT_ADVICE = "check that the server responds and that a sequencer is running"
@@ -25,6 +25,20 @@ def report_lost(lost: Sequence[Receipt]) -> None:
     except PublishError as error:
         message += f": {error}"
     raise NotPublished(message, lost)
+
+
+def list_receipts(receipts: Iterable[Receipt]) -> list[Receipt]:
+    """Return the receipts as a list, because a generator can be read only once. Raises Invalid for anything else."""
+    if not hasattr(receipts, "__iter__"):
+        message = f"expected a list of receipts, got {type(receipts).__name__}; for one receipt, call outcome()"
+        raise Invalid(message)
+
+    listed = list(receipts)
+    for kind in set(map(type, listed)):  # Checking each receipt would hold up an event loop for longer.
+        if not issubclass(kind, Receipt):
+            message = f"expected a receipt from publish(), got {kind.__name__}"
+            raise Invalid(message)
+    return listed
 
 
 def collect_outcomes(receipts: Sequence[Receipt], timeout: float, *, inbox: bool) -> list[Outcome]:

@@ -13,6 +13,7 @@ from mnemolog import AsyncMemory, AsyncPublisher, Memory, MemoryEvent, Publisher
 from mnemolog.client import Invalid, NotAllowed, Unavailable
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.gateway import writes
+from mnemolog.producers import Invalid as InvalidArgument
 from mnemolog.producers import NotPublished, Reason
 from tests.support.publishing import FakeTransport
 from tests.support.served_folder import serve_folder
@@ -203,3 +204,29 @@ def test_guarantee_5_one_unreached_position_among_many_raises_unavailable(server
 def test_waiting_for_something_without_a_position_raises_invalid(folder, write, message):
     with Memory(**folder) as memory, pytest.raises(Invalid, match=message):
         memory.wait_visible(write)
+
+
+def test_outcomes_takes_any_iterable_of_receipts_and_nothing_else(memory, user):
+    publisher = memory.publisher()
+    events = [MemoryEvent(user=user, key="home", text=city, expected=0) for city in ("Oslo", "Bergen")]
+    _, lost = publisher.outcomes(map(publisher.publish, events))
+    assert lost.result.reason == "version-mismatch"
+
+    receipt = publisher.publish(events[0])
+    with pytest.raises(InvalidArgument, match="got list"):
+        publisher.outcome([receipt])
+    with pytest.raises(InvalidArgument, match="for one receipt"):
+        publisher.outcomes(receipt)
+
+
+def test_async_outcomes_takes_an_iterator_and_names_a_call_that_was_not_awaited(folder, user):
+    async def publish():
+        async with AsyncMemory(**folder) as memory:
+            publisher = memory.publisher()
+            call = publisher.publish(say(user, "Hello"))
+            with pytest.raises(InvalidArgument, match="got coroutine"):
+                await publisher.outcome(call)
+            return await publisher.outcomes(iter([await call]))
+
+    (outcome,) = asyncio.run(publish())
+    assert len(outcome.result.facts) == 1
