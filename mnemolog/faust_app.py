@@ -49,7 +49,7 @@ def create_app(name: str, kafka: str, *, topic_prefix: str = "", **settings: Any
         "web_enabled": False,
     }
     app = _App(name, **defaults | settings)
-    if not app.conf.web_enabled:
+    if not settings.get("web_enabled"):  # After a read of `app.conf`, Faust would warn at each start.
         # The command `worker` overwrites that setting, and would serve the app on every network interface.
         app.boot_strategy.enable_web = False
 
@@ -143,6 +143,11 @@ class _Transport(driver.Transport):
 
 class _App(faust.App):
     facts_topic: str
+
+    @property
+    def web_server_url(self) -> Any:
+        """The address for the worker's banner, which would otherwise name a server that does not run."""
+        return "off" if self.boot_strategy.enable_web is False else super().web_server_url
 
     def _new_transport(self) -> _Transport:
         return _Transport(self.conf.broker_consumer, self)

@@ -9,7 +9,7 @@ pytestmark = pytest.mark.unit
 
 # A process of its own shows what the import changes.
 PROGRAM = """
-import asyncio
+import asyncio, warnings
 import aiokafka, faust
 from faust.transport.consumer import Consumer
 from faust.types import TP, Message
@@ -23,7 +23,9 @@ async def main():
         print(one.consumer._thread._create_consumer(one.loop)._isolation_level)
     print(before == (aiokafka.AIOKafkaConsumer, dict(vars(Consumer))))
 
-    app.conf.web_enabled = True  # as the command `worker` does
+    with warnings.catch_warnings(action="error"):
+        app.conf.web_enabled = True  # as the command `worker` does
+    assert app.web_server_url == "off"
     assert not app.boot_strategy._should_enable_web()
 
     consumer = app.consumer
