@@ -14,6 +14,7 @@ import pytest
 
 from deploy.stack.__main__ import describe_vectors, start_qdrant
 from deploy.stack.kafka import CannotStart
+from deploy.stack.logs import LogFollower
 from mnemolog.process import server_process
 from mnemolog.process.server_process import ServerProcess
 
@@ -106,3 +107,18 @@ def test_a_server_whose_start_is_interrupted_does_not_stay(tmp_path: Path, monke
     with pytest.raises(KeyboardInterrupt):
         ServerProcess(tmp_path / "data")
     assert [process.poll() for process in started] == [-signal.SIGTERM]
+
+
+def test_each_of_our_warnings_of_this_run_is_shown_once_and_whole(tmp_path):
+    warning = "2027-01-01 09:30:00,264 WARNING mnemolog.workers.inbox.router: an event has no Kafka key\n"
+    with (tmp_path / "worker-0.log").open("w", buffering=1) as log:
+        log.write(warning)
+        follower = LogFollower(tmp_path)
+        log.write(warning.replace("workers.inbox.router", "requests"))
+        log.write(warning.replace("WARNING", "INFO") + warning.replace("mnemolog", "aiokafka") + warning[:70])
+        assert not list(follower.read_warnings())
+        log.write(warning[70:])
+
+    (tmp_path / "server.log").write_text(warning)
+    assert list(follower.read_warnings()) == [f"server.log: {warning}", f"worker-0.log: {warning}"]
+    assert not list(follower.read_warnings())
