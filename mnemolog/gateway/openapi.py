@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from mnemolog.api import USER_HEADER, USER_PREFIX
+from mnemolog.api import TENANT_HEADER, USER_HEADER, USER_PREFIX
 from mnemolog.gateway.datarobot.formats import Detail
 from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
 from mnemolog.gateway.openapi_examples import EXAMPLES
@@ -22,6 +22,10 @@ Memory for AI agents. Send an API token as `Authorization: Bearer TOKEN`, and bo
 To keep a request to one user, put `{USER_PREFIX}` before the path of any route, and send the user's name \
 in the header `{USER_HEADER.title()}`, percent-encoded. The request then needs no `user`, \
 and other users' ids get 404.
+
+To guard against a mixed-up token, send the tenant that you expect in the header `{TENANT_HEADER.title()}`, \
+percent-encoded. With another tenant's credential, the request is rejected as invalid. \
+The response names the credential's tenant in the same header.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}

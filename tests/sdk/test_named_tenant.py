@@ -45,3 +45,8 @@ def test_nothing_is_written_to_a_server_that_ignores_the_tenant(server, tenant, 
         memory.add("Likes tea.")
     with Memory(server.url, token=token) as memory:
         assert not memory.list()
+
+
+def test_the_openapi_document_describes_the_header(server):
+    document = httpx2.get(f"{server.url}/openapi.json", trust_env=False).json()
+    assert "`Mnemolog-Tenant`" in document["info"]["description"]

@@ -41,6 +41,7 @@ KAFKA = "localhost:9092"
 METRICS_TOKEN = "figures"
 KAFKAS_TOOLS = {
     "kafka-acls.sh": "org.apache.kafka.tools.AclCommand",
+    "kafka-console-consumer.sh": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "kafka-consumer-groups.sh": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
 }
 
@@ -279,6 +280,7 @@ def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal)
         terminal.run(page.take("follow_changes.py", {"examples/": f"{ROOT}/examples/"}))
         assert b"Cy rows." in Path("memories.db").read_bytes()
 
+        page.take("kafka-console-consumer.sh")  # The test of Kafka's tools runs this.
         page.take("create_app")  # system/publishing/test_consuming.py runs this.
         program = page.take("KafkaConsumer", {KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"})
 
@@ -339,6 +341,13 @@ def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
     group = f"{site.prefix}mnemolog.sequencer"
     lag = terminal.run(take("kafka/operations.md", "kafka-consumer-groups.sh", {"mnemolog.sequencer": group}))
     assert re.search(rf"^{group} +{site.prefix}memory.commands +\d+ +\d+ +\d+ +\d+ ", lag, re.MULTILINE), lag
+
+    for number in range(8):
+        site.memory.add(f"Has read {number} books.", user="reader")
+    topic = {"memory.facts": f"{site.prefix}memory.facts --max-messages 8"}
+    facts = terminal.run(take("kafka/consuming.md", "kafka-console-consumer.sh", topic))
+    assert re.search(r"ce_type:.*\t\S+@\d+\t\{", facts), facts
+    assert "\tposition\t" not in facts
 
     topic = f"{make_prefix()}memory.inbox"  # A rule on the site's inbox would lock everybody else out.
     granted = terminal.run(take("kafka/security.md", "kafka-acls.sh", {"memory.inbox": topic}))
