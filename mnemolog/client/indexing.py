@@ -38,7 +38,7 @@ class IndexWait:
             self._deadline = time.monotonic() + self._patience
         elif time.monotonic() >= self._deadline:
             message = (
-                f"{format_count(self._missing, 'text')} not yet indexed, and indexing made no progress for "
+                f"{format_count(state['missing'], 'text')} not yet indexed, and indexing made no progress for "
                 f"{self._patience:g} seconds; check the log for embedding or index errors, then wait again"
             )
             raise Unavailable(message)

@@ -6,6 +6,7 @@ import asyncio
 import copy
 import json
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -164,7 +165,7 @@ def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> Non
             {name: value for name, value in one.items() if name not in {"entry", "key", "signature"}}
         )
         if one["entry"] is None:
-            assert f" of {one['stream']} erased" in verifier.check_receipt(first, KEY.public, [])
+            assert re.search(rf"facts? of {one['stream']} erased", verifier.check_receipt(first, KEY.public, []))
         else:
             with pytest.raises(verifier.Refused, match="are not erased"):
                 verifier.check_receipt(first, KEY.public, [])
