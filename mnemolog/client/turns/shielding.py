@@ -36,5 +36,9 @@ class ToolTasks:
 
 
 def _log_failure(tool_name: str, task: asyncio.Task[Any]) -> None:
-    if not task.cancelled() and (error := task.exception()):
+    if task.cancelled():
+        return
+    if error := task.exception():
         _log.error("cannot store the result of the tool %s, whose run was cancelled", tool_name, exc_info=error)
+    elif getattr(task.result(), "role", None) == "system":  # A note of waiting, in place of a result.
+        _log.warning("the tool %s raised Waiting after its run was cancelled. A retry raises it again", tool_name)

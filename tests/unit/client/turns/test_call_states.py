@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mnemolog import Memory
-from mnemolog.client import NoAnswer, Waiting
+from mnemolog.client import Invalid, NoAnswer, Waiting
 from mnemolog.client.errors import UnknownRoute
 from mnemolog.domain.call_blocks import NO_RESULT, NOT_APPROVED
 from mnemolog.domain.call_states import make_key
@@ -190,3 +190,15 @@ def test_tools_are_refused_on_a_server_that_cannot_decide_between_attempts(desk)
         desk.run([call("pay")], [desk.pay], turn)
     assert desk.prompts == []
     assert desk.run(["Hello."], turn=turn).metadata == {}
+
+
+def test_a_call_goes_on_waiting_through_a_run_without_its_tool(desk):
+    approvals = Approvals(desk)
+    question_id, key = approvals.request(desk.talk.begin_turn("Refund order 7."))
+    with pytest.raises(Invalid, match="needs the function 'refund'"):
+        desk.run([], turn=desk.bind(desk.talk.regenerate(question_id, idempotency_key=key)))
+    desk.run(["A manager will decide."], turn=desk.bind(desk.talk.regenerate(question_id)))
+
+    assert NOT_APPROVED in read_next_prompt(desk)
+    approvals.approve(question_id, key)
+    assert desk.paid == [7]

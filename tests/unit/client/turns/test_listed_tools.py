@@ -2,9 +2,11 @@
 
 import asyncio
 import json
+import math
 import sqlite3
 import threading
 from datetime import date
+from enum import Enum
 from functools import partial, wraps
 from typing import Annotated
 
@@ -136,3 +138,20 @@ def test_only_a_listed_tool_outlasts_a_cancellation_and_the_closing_of_its_clien
     with Memory(tmp_path, model="hashing") as memory:
         asyncio.run(cancel_and_close())
         assert Desk(memory, None, "ann").list_results() == results
+
+
+def test_a_named_partial_runs_and_only_values_of_json_pass_in_or_out(desk):
+    class Cabin(Enum):
+        FRONT = "business"
+
+    def book(user, limit: float = math.inf):
+        return [user, Cabin.FRONT]
+
+    turn = desk.begin()
+    replies = [call("book", arguments='{"limit": "NaN"}'), call("book", arguments="{}", prefix="b"), "Done."]
+    desk.run(replies, [wraps(book)(partial(book, "ann"))], turn)
+
+    assert turn.tools[1]["function"]["parameters"]["properties"] == {"limit": {"type": "number"}}
+    rejection, result = desk.list_results()
+    assert rejection.startswith("Not run: limit: Input should be a finite number")
+    assert result == '["ann", "business"]'

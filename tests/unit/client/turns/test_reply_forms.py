@@ -24,6 +24,7 @@ def call_with_words(name):
 
 FAILED_STREAMS = {
     "chat completions": [chunk("You could")],
+    "filtered": [chunk("You could", finish_reason="content_filter")],
     "anthropic": [{"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": "You could"}}],
     "responses": [{"type": "response.output_text.delta", "delta": "You could"}],
     "ollama": [{"message": {"role": "assistant", "content": "You could"}, "done": False}],
