@@ -99,10 +99,13 @@ async def _print_preview(
 
     `dependent_ids` has, by request id, the memories to which that erasure cascades.
     """
-    first, *_ = previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
+    previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
+    first = previews[0]
     if first.kind in {"owner", "tenant"}:
-        spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}
-        counts = {"memories": first.memories, "messages": first.messages, **spaces, "usage records": first.usage_logs}
+        counts = {"memories": first.memories, "messages": first.messages}
+        if first.kind == "tenant":
+            counts["spaces"] = first.spaces
+        counts["usage records"] = first.usage_logs
     else:
         erasable_ids = [
             request["id"]
@@ -110,7 +113,10 @@ async def _print_preview(
             if preview.memories or preview.messages or preview.sessions or preview.spaces
         ]
         learned = {memory for identifier in erasable_ids for memory in dependent_ids[identifier]}
-        counts = {first.kind: len(erasable_ids)} | ({"learned memories": len(learned)} if learned else {})
+        counts = {first.kind: len(erasable_ids)}
+        if learned:
+            counts["learned memories"] = len(learned)
+
     held = sorted({user for preview in previews for user in preview.held})
     _print_counts(options, counts, **({"held": held} if held else {}))
     if held:

@@ -88,7 +88,7 @@ could bring it back is stored as withdrawn, and the hook tells you once to use
 - If you undo the prompt in progress, its answer is withdrawn. If you erase it,
   the answer is not stored.
 
-Names. The person is `local`, or on a server the token's user. The agent is
+Names. The user is `local`, or on a server the token's user. The agent is
 `project:`, the repository's name and a digest of its path. A submodule is a
 project of its own, but a conversation stays in the project in which it has
 begun. The conversation is the agent's `session_id`. Hooks read the general

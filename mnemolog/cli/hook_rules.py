@@ -30,7 +30,7 @@ matches its words in any order, and tells the agent to delete its own note of
 the rule; if no rule has ever had them, it is an ordinary prompt. A rule is a
 pinned memory, and a dropped one is retired. A turn that sets, lists or drops
 rules is never recalled or learned, but an ordinary answer that has quoted a
-rule can be. Erasing the person `local` erases the rules of all projects, and
+rule can be. Erasing the user `local` erases the rules of all projects, and
 the hooks stay on.
 
 The budget. Rules may take all of it. Those that do not fit follow with the

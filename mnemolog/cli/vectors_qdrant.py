@@ -39,7 +39,7 @@ _POLL_SECONDS = 0.1
 async def migrate(settings: Settings, options: argparse.Namespace) -> int:
     """Run `mnemolog vectors migrate`; return the exit code. Raises BadConfiguration, Unavailable."""
     if not settings.qdrant:
-        message = "MNEMOLOG_QDRANT must name the Qdrant server whose vectors are to be replaced"
+        message = "MNEMOLOG_QDRANT must name the Qdrant server that has the vectors to replace"
         raise BadConfiguration(message)
     async with AsyncExitStack() as stack:
         client = create_qdrant_client(settings)

@@ -152,39 +152,37 @@ def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[s
         success["content"] = {"application/json": {"schema": {"$ref": COMPONENTS + name}}}
     if operation.effect == "write":
         success["headers"] = _WRITE_RESPONSE_HEADERS
-    is_datarobot = speaks_datarobot(operation.path)
-    statuses = set(operation.errors)
-    if operation.entrance != "open":
-        outage_statuses = {500} if is_datarobot else {503, *({504} if operation.effect == "write" else ())}
-        # A read below `/api/v2` gets 422 also for an invalid `Mnemolog-Position`; other reads get 400.
-        validation_statuses = (
-            {422} if operation.effect == "write" or (is_datarobot and operation.effect == "read") else set()
-        )
-        statuses |= {
-            401,
-            *([403] if operation.rights else []),
-            429,
-            *outage_statuses,
-            *validation_statuses,
-            *({400} if operation.effect == "read" and not is_datarobot else ()),
-        }
+
+    responses = {str(operation.status): success}
+    for status in operation.also:
+        responses[str(status)] = {**success, "description": _STATUS_DESCRIPTIONS[status]}
+
     is_native = speaks_native(operation.path)
-    error = {
-        "schema": {
-            "$ref": COMPONENTS + _add_result(Detail if is_datarobot else Problem if is_native else Error, schemas)
-        }
-    }
-    failures = {
-        str(status): {
-            "description": _STATUS_DESCRIPTIONS[status],
-            "content": {PROBLEM if is_native else "application/json": error},
-        }
-        for status in sorted(statuses)
-    }
-    other_successes = {
-        str(status): {**success, "description": _STATUS_DESCRIPTIONS[status]} for status in operation.also
-    }
-    return {str(operation.status): success, **other_successes, **failures}
+    if speaks_datarobot(operation.path):
+        error_name = _add_result(Detail, schemas)
+    else:
+        error_name = _add_result(Problem if is_native else Error, schemas)
+    error = {"schema": {"$ref": COMPONENTS + error_name}}
+    media_type = PROBLEM if is_native else "application/json"
+    for status in sorted({*operation.errors, *_list_implied_errors(operation)}):
+        responses[str(status)] = {"description": _STATUS_DESCRIPTIONS[status], "content": {media_type: error}}
+    return responses
+
+
+def _list_implied_errors(operation: Operation) -> list[int]:
+    """Return the statuses that an authenticated operation has without declaring them."""
+    if operation.entrance == "open":
+        return []
+
+    is_datarobot = speaks_datarobot(operation.path)
+    statuses = [401, 429, 500 if is_datarobot else 503]
+    if operation.rights:
+        statuses.append(403)
+    if operation.effect == "write":
+        statuses += [422] if is_datarobot else [422, 504]
+    elif operation.effect == "read":
+        statuses.append(422 if is_datarobot else 400)  # also for an invalid `Mnemolog-Position`
+    return statuses
 
 
 def _lift_refs(schema: Any) -> Any:

@@ -45,8 +45,13 @@ class ProgressBar:
             if step not in self._tasks:
                 self._tasks[step] = self._progress.add_task(step)
             self._progress.update(self._tasks[step], completed=done, total=total or None)
-        elif self._terminal_only:
-            return
-        elif time.monotonic() - self._printed_at.get(step, -_REPORT_SECONDS) >= _REPORT_SECONDS or done == total:
-            self._printed_at[step] = time.monotonic()
-            sys.stderr.write(f"{step}: {done:,}{f' of {total:,}' if total else ''}\n")
+        elif not self._terminal_only:
+            self._print_if_due(step, done, total)
+
+    def _print_if_due(self, step: str, done: int, total: int) -> None:
+        now = time.monotonic()
+        is_due = now - self._printed_at.get(step, -_REPORT_SECONDS) >= _REPORT_SECONDS
+        if is_due or done == total:
+            self._printed_at[step] = now
+            amount = f"{done:,} of {total:,}" if total else f"{done:,}"
+            sys.stderr.write(f"{step}: {amount}\n")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -36,12 +35,18 @@ async def read_slice(
     row_filter = replace(row_filter, notes=False)
     rows = await read(ctx.tenant, row_filter, skip, top, None) if top != 0 else []
     total = None
-    if with_total and top != 0 and len(rows) < (top or math.inf) and (rows or not skip):
-        total = skip + len(rows)  # the last page; a separate count might already differ
-    elif with_total:
-        total = await count(ctx.tenant, row_filter)
+    if with_total:
+        # The last page gives the total, and a separate count might already differ.
+        total = skip + len(rows) if _is_last_page(len(rows), skip, top) else await count(ctx.tenant, row_filter)
+
     if top == 0 and total is not None:
         ports.record_usage(ctx, "count", total, agent=row_filter.agent, invoker=row_filter.invoker)
     else:
         ports.record_usage(ctx, "list", len(rows), agent=row_filter.agent, invoker=row_filter.invoker)
     return rows, total
+
+
+def _is_last_page(size: int, skip: int, top: int | None) -> bool:
+    if size == 0 and skip:  # The rows may have ended anywhere before this page.
+        return False
+    return top is None or size < top

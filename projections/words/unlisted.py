@@ -42,12 +42,15 @@ _COMMON_RARITY = 4
 _ENGLISH_ODDS = 3
 """The prior for English, which is also the language of commands, identifiers and texts without a common word."""
 _CLEAR_ODDS = 6
+"""The log odds from which one text alone shows its language."""
 _NAME_LETTERS = 4
 """A shared word of this length may be the name that an echo repeats, and so says nothing about the language."""
 _UNLISTED_SCRIPT_SHARE = 1 / 3
 _SAMPLED_CHARACTERS = 1_000
 _LETTER_WEIGHT = 0.4
+"""The most that each letter adds to the weight of a word whose rarity is unknown."""
 _RUN_CHARACTERS = 5
+"""In a script without spaces, two texts must share this many characters in a row, or a whole shorter run."""
 
 
 def has_listed_script(word: str) -> bool:
@@ -87,11 +90,12 @@ class LanguageFit:
         return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
 
     def _add_odds(self, odds_by_word: Mapping[str, float], shared_words: Container[str]) -> float:
-        return self._prior + sum(
-            odds
-            for word, odds in odds_by_word.items()
-            if odds > 0 or len(word) < _NAME_LETTERS or word not in shared_words
-        )
+        evidence = []
+        for word, odds in odds_by_word.items():
+            may_be_name = len(word) >= _NAME_LETTERS and word in shared_words
+            if odds > 0 or not may_be_name:
+                evidence.append(odds)
+        return self._prior + sum(evidence)
 
 
 class Sentence:
@@ -144,11 +148,12 @@ def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence
     known_words = {word for word in weights if any(map(str.isdigit, word))}
     if sentence.has_unlisted_script:
         known_words.update(filter(has_listed_script, weights))
-    return {
-        word: weight if word in known_words else min(weight, _LETTER_WEIGHT * len(word))
-        for word, weight in weights.items()
-        if word in pairs or not is_unspaced(word)
-    }
+
+    guesses = {}
+    for word, weight in weights.items():
+        if word in pairs or not is_unspaced(word):
+            guesses[word] = weight if word in known_words else min(weight, _LETTER_WEIGHT * len(word))
+    return guesses
 
 
 def _weigh_word(word: str, content_word: str | None, language: str) -> float:

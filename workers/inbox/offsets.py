@@ -68,7 +68,8 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
             _log.warning(
-                "%s does not exist, or this user may not see it: if it was used, erasures stay open; run"
+                "%s does not exist, or this user may not see it. If events were ever published to it, erasures"
+                " cannot finish; run"
                 " `mnemolog topics create`, or check the ACLs",
                 cluster.topic(INBOX),
             )

@@ -105,7 +105,7 @@ class CheckpointThread:
         if not self._beside:
             _log.debug(
                 "SQLite %s cannot checkpoint during commits (https://sqlite.org/wal.html#walresetbug): commits"
-                " wait some milliseconds now and then; SQLite 3.51.3 or newer avoids that",
+                " occasionally wait a few milliseconds; SQLite 3.51.3 or newer avoids that",
                 sqlite3.sqlite_version,
             )
         self._connections.extend(self._connect() for _ in range(2))

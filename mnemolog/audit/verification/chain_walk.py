@@ -182,6 +182,7 @@ class ChainCheck:
         version = int(version_text)
         slot = int(slot_text)
         ordinal = int(ordinal_text)
+
         identifier, *constants, stated_chain, source_text = _get_transport_headers(headers)
         if (
             kind not in FACTS
@@ -193,8 +194,10 @@ class ChainCheck:
             or slot % self._partitions != self.partition
         ):
             self._check_placement(record, slot)
+
         link = hash_chain.link(sealed, hashlib.sha256(value).digest())
         self.facts += 1
+
         epoch, offset = source_text.split(":")
         source = (int(epoch), int(offset))
         if source < self._source:
@@ -204,6 +207,7 @@ class ChainCheck:
             if (position := Position(source[0], source[1] + 1)) > self.position:
                 self.position = position
                 self.last = command
+
         # A `SpillingDict` may return a copy, so the stream is assigned again before it is changed.
         stream = self._streams[name] = self._streams.get(name) or _Stream(hash_chain.start(name))
         slot_state = self._slots.get(slot)
@@ -211,10 +215,12 @@ class ChainCheck:
             slot_state = self._slots[slot] = _Slot()
         if kind in _ERASED:
             self._add_erased_links(name, slot, ordinal, value)
+
         if ordinal <= slot_state.last:
             self._differences.wrong(f"fact {record.key} at offset {record.offset} comes after later facts of its slot")
         slot_state.last = ordinal
         self._extend_slot(slot, slot_state, ordinal, link, record.key)
+
         if time <= stream.last:
             self._differences.wrong(f"fact {record.key} is not later than the one before it in its stream")
         stream.last = time

@@ -104,22 +104,30 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
         return _describe_time(int(normalized) * (1_000_000 if len(normalized) == _SECONDS_DIGITS else 1_000), zone)
     if normalized.isdecimal() and len(normalized) == _MICROSECONDS_DIGITS:  # the `time` of a published fact
         return _describe_time(int(normalized), zone)
+
     exact = _parse_iso(normalized)
     if exact is not None and exact.tzinfo is not None:
         return ParsedTime(from_datetime(exact))
+
     local_text, zone = (normalized, zone) if exact is not None else _split_zone(normalized, zone)
     local_now = _to_local_time(now, zone).replace(tzinfo=None)
     if local_text.lower() in {"now", ""}:
         return _describe_time(now, zone)
     if (ago := _AGO.fullmatch(local_text.lower())) and ago[2] in _ELAPSED_UNITS:
         return _describe_time(now - _read_count(ago[1]) * _UNIT_SECONDS[ago[2][0]] * 1_000_000, zone)
+
     span = _parse_span(local_text.lower(), local_now) if exact is None else _Span(exact)
-    timestamp = _resolve_local_time(span.begin, zone, late=until)
-    if until and span.end is not None:
-        timestamp = _resolve_local_time(span.end, zone, late=False) - 1
-        if _resolve_local_time(span.begin, zone, late=False) <= now <= timestamp:
-            timestamp = now
-    return _describe_time(timestamp, zone)
+    return _describe_time(_resolve_span(span, now, zone, until=until), zone)
+
+
+def _resolve_span(span: _Span, now: int, zone: tzinfo | None, *, until: bool) -> int:
+    """Return the first microsecond of a span. With `until`, return its last one, or `now` if it is still running."""
+    if not until or span.end is None:
+        return _resolve_local_time(span.begin, zone, late=until)
+
+    first = _resolve_local_time(span.begin, zone, late=False)
+    last = _resolve_local_time(span.end, zone, late=False) - 1
+    return now if first <= now <= last else last
 
 
 def _parse_iso(text: str) -> datetime | None:

@@ -191,27 +191,38 @@ class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> Any:
         """End with an error message, and a suggestion if possible."""
         if match := _CHOICE.search(message):
-            choices = [choice.strip(" '") for choice in match[2].split(",")]
-            refusal = f"{message[: match.start()]}invalid choice: '{match[1]}'"
-            if advice := _ADVICE.get(f"{self.prog} {match[1].lower()}"):
-                message = f"{refusal}; {advice}"
-            elif suggestion := _suggest_name(match[1], choices):
-                message = f"{refusal}; did you mean `{suggestion}`?"
-            elif advice := _ADVICE.get(self.prog):
-                message += f"; {advice}"
+            message = self._explain_invalid_choice(message, match)
         elif message.startswith("unrecognized arguments: ") and Parser._deepest is not None:
-            unknown = message.removeprefix("unrecognized arguments: ").split(" ")
-            options = [name for name in Parser._deepest._option_string_actions if name.startswith("--")]  # noqa: SLF001
-            suggestions = [
-                suggestion
-                for argument in unknown
-                if argument.startswith("-") and (suggestion := _suggest_name(argument.partition("=")[0], options))
-            ]
-            if suggestions:
-                message += f"; did you mean {' and '.join(suggestions)}?"
-            elif Parser._deepest.prog in _ADVICE and not unknown[0].startswith("-"):
-                message += f"; {_ADVICE[Parser._deepest.prog]}"
+            message = Parser._deepest.explain_unknown_arguments(message)
         super().error(message)
+
+    def _explain_invalid_choice(self, message: str, match: re.Match[str]) -> str:
+        """Add advice to argparse's "invalid choice: 'x' (choose from 'add', 'list')"."""
+        given = match[1]
+        choices = [choice.strip(" '") for choice in match[2].split(",")]
+        refusal = f"{message[: match.start()]}invalid choice: '{given}'"
+        if advice := _ADVICE.get(f"{self.prog} {given.lower()}"):
+            return f"{refusal}; {advice}"
+        if suggestion := _suggest_name(given, choices):
+            return f"{refusal}; did you mean `{suggestion}`?"
+        if advice := _ADVICE.get(self.prog):
+            return f"{message}; {advice}"
+        return message
+
+    def explain_unknown_arguments(self, message: str) -> str:
+        """Add this command's similar options, or its advice, to argparse's `unrecognized arguments: --users=ann`."""
+        unknown = message.removeprefix("unrecognized arguments: ").split(" ")
+        options = [name for name in self._option_string_actions if name.startswith("--")]
+        suggestions = [
+            suggestion
+            for argument in unknown
+            if argument.startswith("-") and (suggestion := _suggest_name(argument.partition("=")[0], options))
+        ]
+        if suggestions:
+            return f"{message}; did you mean {' and '.join(suggestions)}?"
+        if self.prog in _ADVICE and not unknown[0].startswith("-"):
+            return f"{message}; {_ADVICE[self.prog]}"
+        return message
 
 
 def _suggest_name(typed: str, names: Sequence[str]) -> str | None:

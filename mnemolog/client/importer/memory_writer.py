@@ -31,7 +31,7 @@ from mnemolog.client.importer.target import (
     is_changed_here,
 )
 from mnemolog.client.models import Entry
-from mnemolog.domain.notes import SUBJECT
+from mnemolog.domain.page_subjects import SUBJECT
 from mnemolog.domain.sharing import SHARED
 
 

@@ -16,7 +16,7 @@ from mnemolog.client.importer.fields import repair_text
 from mnemolog.client.importer.items import ORIGIN, Page
 from mnemolog.client.importer.namesakes import label_namesakes
 from mnemolog.client.importer.readers.handbook import ParsedPage, parse_page
-from mnemolog.client.importer.readers.markdown import read_notes
+from mnemolog.client.importer.readers.markdown import read_markdown
 from mnemolog.client.importer.report import ImportReport, quote
 from mnemolog.client.importer.restating import Restatements
 from mnemolog.client.importer.stored_units import (
@@ -32,7 +32,7 @@ from mnemolog.client.importer.stored_units import (
 )
 from mnemolog.client.importer.units.unit import Unit
 from mnemolog.client.models import Entry
-from mnemolog.domain.notes import name_subject
+from mnemolog.domain.page_subjects import name_subject
 
 PageUnits = dict[Page, dict[str, Unit]]
 """The units of each page, by their keys."""
@@ -180,5 +180,5 @@ class _EarlierPages:
     def _is_item(self, entry: Entry, page: Page) -> bool:
         """Tell whether a memory is one of a page's paragraphs or list items, as release 0.5.0 stored them."""
         if page not in self._item_keys:
-            self._item_keys[page] = {item.key for item in read_notes(page.lines, page.source)}
+            self._item_keys[page] = {item.key for item in read_markdown(page.lines, page.source)}
         return entry.key in self._item_keys[page]

@@ -30,7 +30,7 @@ class SharedPages:
         """
         altered: list[ExportedMemory] = []
         for page, items in list(self._items.items()):
-            read = markdown.read_mdx_notes if page.is_mdx else markdown.read_notes
+            read = markdown.read_mdx if page.is_mdx else markdown.read_markdown
             originals = [
                 replace(item, user=SHARED, metadata=item.metadata | {ORIGIN: page.origin})
                 for item in read(page.lines, page.source)

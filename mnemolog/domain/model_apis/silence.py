@@ -24,15 +24,18 @@ def explains_silence(metadata: Mapping[str, Any]) -> bool:
     kinds = [_list_kinds(part) for part in parts]
     if _names_tool([*metadata, *(kind for names in kinds for kind in names)]) or _is_blocked([metadata, *parts]):
         return True
-    return all(any(map(_REASONING.search, names)) for names in kinds) if parts else _only_ends(metadata)
+    if not parts:
+        return _only_ends(metadata)
+    return all(_names_reasoning(names) for names in kinds)
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
     """Tell whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
     kinds = [kind for event in events for kind in _list_kinds(event)]
-    if _names_tool(kinds) or any(map(_REASONING.search, kinds)) or _is_blocked(events):
+    if _names_tool(kinds) or _names_reasoning(kinds) or _is_blocked(events):
         return True
-    return any(is_chunk(event) or read_event(event) is not None for event in events) or all(map(_is_empty, events))
+    is_known_format = any(is_chunk(event) or read_event(event) is not None for event in events)
+    return is_known_format or all(map(_is_empty, events))
 
 
 def _names_tool(names: Sequence[Any]) -> bool:
@@ -40,20 +43,28 @@ def _names_tool(names: Sequence[Any]) -> bool:
     return any(_TOOL_USE.search(str(name)) for name in names)
 
 
+def _names_reasoning(names: Sequence[str]) -> bool:
+    return any(_REASONING.search(name) for name in names)
+
+
 def _is_blocked(holders: Sequence[Any]) -> bool:
     """Tell whether a reply has an unusual finish reason. Providers keep adding reasons for their filters."""
-    return any(
-        _END_FIELD.fullmatch(str(name)) and isinstance(reason, str) and reason and not _USUAL_END.search(reason)
-        for holder in holders
-        for name, reason in _iterate_fields(holder)
-    )
+    for holder in holders:
+        for name, value in _iterate_fields(holder):
+            is_reason = _END_FIELD.fullmatch(str(name)) and isinstance(value, str)
+            if is_reason and value and not _USUAL_END.search(value):  # such as {"finishReason": "SAFETY"}
+                return True
+    return False
 
 
 def _only_ends(fields: Mapping[str, Any]) -> bool:
     """Tell whether a reply has a finish reason, and no field that could hold text."""
-    return any(_END_FIELD.fullmatch(str(name)) for name in fields) and all(
-        _BOOKKEEPING.search(str(name)) or not value or isinstance(value, int | float) for name, value in fields.items()
-    )
+    has_reason = any(_END_FIELD.fullmatch(str(name)) for name in fields)
+    return has_reason and not any(_may_hold_text(str(name), value) for name, value in fields.items())
+
+
+def _may_hold_text(name: str, value: Any) -> bool:
+    return not _BOOKKEEPING.search(name) and bool(value) and not isinstance(value, int | float)
 
 
 def _is_empty(event: Any) -> bool:

@@ -128,6 +128,7 @@ async def verify_token(
             if claimed_issuer is None
             else Invalid(f"it is from the issuer {_shorten_for_log(claimed_issuer)}, not {issuer.url!r}")
         )
+
     identifier = header.get("kid")
     if not isinstance(identifier, str | None):
         return Invalid("its key has no valid id")
@@ -138,6 +139,7 @@ async def verify_token(
         return Invalid(
             f"it is signed with {_shorten_for_log(algorithm)}, and its key is for {', '.join(sorted(key.algorithms))}"
         )
+
     # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
     client = unverified_claims.get("client_id")
@@ -147,16 +149,15 @@ async def verify_token(
             credential, key.key, sorted(key.algorithms), options, audience=audience, issuer=issuer.url
         )
     except jwt.MissingRequiredClaimError as error:
-        hint = (
-            f", and MNEMOLOG_OIDC_CLIENT_IDS lacks {_shorten_for_log(client)}"
-            if error.claim == "aud" and client
-            else ""
-        )
-        return Invalid(f"it has no claim {error.claim}{hint}")
+        problem = f"it has no claim {error.claim}"
+        if error.claim == "aud" and client:
+            problem += f", and MNEMOLOG_OIDC_CLIENT_IDS lacks {_shorten_for_log(client)}"
+        return Invalid(problem)
     except jwt.InvalidAudienceError:
         return Invalid(f"it is for the audience {_shorten_for_log(unverified_claims.get('aud'))}, not for {audience!r}")
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError) as error:
         return Invalid(f"its signature or a claim is not valid ({type(error).__name__})")
+
     time_problem = _explain_untimely(claims, now // SECOND)
     return Invalid(time_problem) if time_problem else claims
 

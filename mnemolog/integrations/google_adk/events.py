@@ -59,25 +59,40 @@ def describe_event(
     # get one.
     if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
         shared["created"] = time.isoformat()
-    messages: list[dict[str, Any]] = [
-        {
+
+    messages = _describe_results(event)
+    own = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
+    calls = [describe_call(call.id, call.name, call.args or {}) for call in event.get_function_calls()]
+    if event.author == "user":
+        if has_words(event):
+            messages.append({**own, "role": "user"})
+        elif _has_attachment(event):
+            messages.append({**own, "role": "user", "text": "[attachment]"})
+    elif calls or has_words(event):
+        reply = {**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None}
+        messages.append(reply | ({"given": given} if given else {}))
+    return [shared | message for message in messages]
+
+
+def _describe_results(event: Event) -> list[dict[str, Any]]:
+    """Return a message for each tool result. One without the id of its call names its tool instead."""
+    messages = []
+    for number, result in enumerate(event.get_function_responses()):
+        message: dict[str, Any] = {
             "role": "tool",
             "text": format_result(result.response),
             "ref": make_ref(f"{event.id}/{number}"),
         }
-        | ({"tool_call_id": result.id} if result.id else {"tool_name": result.name})
-        for number, result in enumerate(event.get_function_responses())
-    ]
-    own = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
-    calls = [describe_call(call.id, call.name, call.args or {}) for call in event.get_function_calls()]
-    if event.author != "user" and (calls or has_words(event)):
-        reply = {**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None}
-        messages.append(reply | ({"given": given} if given else {}))
-    elif event.author == "user" and has_words(event):
-        messages.append({**own, "role": "user"})
-    elif event.author == "user" and any(part.inline_data or part.file_data for part in _list_parts(event.content)):
-        messages.append({**own, "role": "user", "text": "[attachment]"})
-    return [shared | message for message in messages]
+        if result.id:
+            message["tool_call_id"] = result.id
+        else:
+            message["tool_name"] = result.name
+        messages.append(message)
+    return messages
+
+
+def _has_attachment(event: Event) -> bool:
+    return any(part.inline_data or part.file_data for part in _list_parts(event.content))
 
 
 def _list_parts(content: types.Content | None) -> list[types.Part]:

@@ -41,8 +41,10 @@ def _get_field(value: Any, name: str) -> Any:
 
 
 def _compare(value: Any, operator_name: str, operand: Any) -> bool:
-    if operator_name in {"$eq", "$ne"}:
-        return (value == operand) is (operator_name == "$eq")
+    if operator_name == "$eq":
+        return bool(value == operand)
+    if operator_name == "$ne":
+        return bool(value != operand)
     if operator_name == "$in" and isinstance(operand, list):
         return any(element in operand for element in (value if isinstance(value, list) else [value]))
     if operator_name not in _ORDERS:
@@ -67,24 +69,38 @@ def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[s
 
 def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
     """Yield conditions that every value matching a field's filter meets. Untranslatable operators yield nothing."""
-    path = f"value.{name}"
     if isinstance(field_filter, list):
         field_filter = {"$in": field_filter}  # an equal list has one of these items
-    for operator_name, operand in (field_filter if isinstance(field_filter, dict) else {"$eq": field_filter}).items():
-        options = operand if isinstance(operand, list) else [operand]
-        if not operator_name.startswith("$"):
-            yield from () if "." in name else _narrow_field(f"{name}.{operator_name}", operand)
-        elif not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
-            continue
-        elif operator_name in {"$eq", "$in"}:
-            twins = [
-                kind(option) for option in options if option in {0, 1} for kind in (int, bool)
-            ]  # in Python, True is 1
-            yield {path: {"$in": options + twins}}
-        elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
-            yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
-        elif operator_name in _ORDERS and type(operand) in {int, float}:  # any text or flag may be read as a number
-            yield {"$or": [{path: {operator_name: operand}}, {path: {"$gte": ""}}, {path: {"$in": [True, False]}}]}
+    elif not isinstance(field_filter, dict):
+        field_filter = {"$eq": field_filter}
+
+    for key, operand in field_filter.items():
+        if key.startswith("$"):
+            yield from _narrow_operator(name, key, operand)
+        elif "." not in name:  # Only one level of nested fields is translated.
+            yield from _narrow_field(f"{name}.{key}", operand)
+
+
+def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[dict[str, Any]]:
+    """Yield the condition for one operator, if it has one: `{"value.tag": {"$in": ["a"]}}` for `tag $eq "a"`."""
+    options = operand if isinstance(operand, list) else [operand]
+    if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
+        return
+
+    path = f"value.{name}"
+    if operator_name in {"$eq", "$in"}:
+        equal_values = list(options)
+        for option in options:
+            if option in {0, 1}:  # In Python, True equals 1.
+                equal_values += [int(option), bool(option)]
+        yield {path: {"$in": equal_values}}
+    elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
+        yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
+    elif operator_name in _ORDERS and type(operand) in {int, float}:
+        # LangGraph may read any text or flag as a number.
+        any_text = {path: {"$gte": ""}}
+        any_flag = {path: {"$in": [True, False]}}
+        yield {"$or": [{path: {operator_name: operand}}, any_text, any_flag]}
 
 
 def _is_plain(operand: object) -> bool:

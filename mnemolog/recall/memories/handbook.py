@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from mnemolog.domain.notes import LABEL_COLUMNS, SUBJECT, name_subject
+from mnemolog.domain.page_subjects import LABEL_COLUMNS, SUBJECT, name_subject
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import RankedMemory
 from mnemolog.recall.weights import WEIGHTS

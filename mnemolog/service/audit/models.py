@@ -101,7 +101,7 @@ class ChangesQuery(AuditRequest):
     ] = None
     find: Annotated[
         Annotated[str, Field(max_length=_MAX_SEARCH_CHARACTERS)] | None,
-        Field(description="only entries with this in a text or name, case-insensitive"),
+        Field(description="only entries whose text or name contains this, ignoring case"),
     ] = None
     limit: _PageLimit = 100
 

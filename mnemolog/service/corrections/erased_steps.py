@@ -76,7 +76,9 @@ def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Itera
 
         earlier_note = read_erased_step(result) if result else None
         leaves_session = reply["id"] in erased_ids and is_sdk_item(parse_metadata(reply["metadata"]))
-        if (result or reply)["id"] not in erased_ids and not (earlier_note and leaves_session):
+        loses_record = (result or reply)["id"] in erased_ids
+        note_needs_text = earlier_note and leaves_session
+        if not (loses_record or note_needs_text):
             continue
 
         outcome = earlier_note.outcome if earlier_note else _name_outcome(result)

@@ -71,7 +71,7 @@ async def list_questions(
         question = replace(question, turn=question.text)
 
     earlier_turns = await _list_turns(await _read_chat(queries, scope, request), now)
-    threads = _list_threads(find_thread(question.text, earlier_turns), _list_own(request, question.text))
+    threads = _list_threads(find_thread(question.text, earlier_turns), _keep_if_searched(request, question.text))
     if threads:
         first = _ask_about(question, threads[0])
     elif statements and question.text:
@@ -87,7 +87,8 @@ async def list_questions(
 async def _list_sparing(
     queries: StoreQueries, scope: Scope, request: ContextRequest, question: MessageQuestion
 ) -> list[MessageQuestion]:
-    if not _list_own(request, question.text):
+    """Return at most one search, for a model that still has the contexts of its earlier turns."""
+    if not _keep_if_searched(request, question.text):
         return []
     if request.sparing == "first":
         return [question]
@@ -98,7 +99,7 @@ async def _list_sparing(
     return [replace(question, withdrawn_numbers=[row["number"] for row in rows if row.get("withdrawn")])]
 
 
-def _list_own(request: ContextRequest, turn: str) -> list[str]:
+def _keep_if_searched(request: ContextRequest, turn: str) -> list[str]:
     """Return the turn if it is to be searched for. Small talk is not, unless the caller insists."""
     is_searched = request.threshold == 0 or request.whole or not is_small_talk(turn) or asks_for_overview(turn)
     return [turn] if turn and is_searched else []
@@ -133,7 +134,7 @@ async def _read_chat(queries: StoreQueries, scope: Scope, request: ContextReques
 
 
 async def _list_turns(chat: Sequence[MessageRow], now: int) -> list[Turn]:
-    """Return what was said in a chat's current sitting."""
+    """Return what was said in a chat within the last `PAUSE_MICROSECONDS`."""
     start = now - PAUSE_MICROSECONDS
     rows = [row for row in list_speaking(drop_pending(chat)) if row.get("said", row["created"]) > start]
     speeches = await extract_speeches(rows)

@@ -28,7 +28,7 @@ from mnemolog.client.importer.fields import (
     trace_branch,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
-from mnemolog.client.importer.readers.markdown import read_notes
+from mnemolog.client.importer.readers.markdown import read_markdown
 
 _PLACEHOLDER = re.compile(r"(?:```\n)?This block is not supported on your current device yet\.(?:\n```)?\n*")
 _PARENT = "parent_message_uuid"
@@ -71,7 +71,7 @@ def _read_memories(record: Fields, account_id: str) -> Iterator[Item]:
     for file in map(as_dict, as_list(record.get("memory_files"))):
         texts[f"claude/{find_name(file, 'path')}"] = file.get("content")
     for name, text in texts.items():
-        yield from read_notes(extract_text(text).splitlines(), name, f"{account_id}/{name}")
+        yield from read_markdown(extract_text(text).splitlines(), name, f"{account_id}/{name}")
 
 
 def _parse_with_attachments(message: Fields, source: Source) -> ExportedMessage | Skipped:

@@ -93,7 +93,7 @@ class _Block:
         return sentence if len(sentence.split()) >= _SENTENCE_WORDS or not sentence.isascii() else ""
 
 
-def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
+def read_markdown(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
     """Yield the memories, each keyed by a hash of its text. `origin` distinguishes files with the same `name`."""
     # Cache the work per heading, so that a long heading is not processed again for each memory under it.
     shorten_heading = lru_cache(2 * _BOLD_LEVEL)(_shorten_heading)
@@ -111,7 +111,7 @@ def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[Ex
         yield ExportedMemory(f"notes/{hash_text(text)}", text, metadata=metadata, former_key=former_key)
 
 
-def read_mdx_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
+def read_mdx(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
     """Yield the memories of a page in MDX. They are the units of a handbook, whose reader knows components."""
     from mnemolog.client.importer.readers.handbook import parse_page  # No other import pays for the parser.
 
@@ -127,7 +127,7 @@ def hide_comments(memories: Iterable[ExportedMemory], lines: Sequence[str]) -> I
     from mnemolog.client.importer.markup.blocks import remove_comments  # No other import pays for the parser.
 
     visible = remove_comments("\n".join(map(str.rstrip, lines)))
-    visible_keys = {memory.key for memory in read_notes(visible.text.split("\n"), "")}
+    visible_keys = {memory.key for memory in read_markdown(visible.text.split("\n"), "")}
     hidden_lines = {_LINE_START.sub("", line).rstrip(":") for text in visible.comments for line in text.split("\n")}
     longest_first = sorted(hidden_lines, key=len, reverse=True)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from mnemolog.client.importer.readers.handbook import parse_page
-from mnemolog.client.importer.readers.markdown import read_mdx_notes
+from mnemolog.client.importer.readers.markdown import read_mdx
 
 pytestmark = pytest.mark.unit
 TITLES = ("Freeze", "Phone", "Order")
@@ -151,4 +151,4 @@ def test_a_heading_ends_with_its_container_unless_that_only_styles_it(page, unit
 
 def test_a_users_own_page_keeps_a_memory_for_each_paragraph():
     lines = write_procedure("Mintlify", "Now.").split("\n")
-    assert [item.text for item in read_mdx_notes(lines, "card")] == [f"Lost card / {title}: Now." for title in TITLES]
+    assert [item.text for item in read_mdx(lines, "card")] == [f"Lost card / {title}: Now." for title in TITLES]

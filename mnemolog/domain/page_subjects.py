@@ -1,4 +1,4 @@
-"""What the import of notes and their recall agree on."""
+"""The subjects of imported pages and table rows, on which their import and their recall agree."""
 
 from __future__ import annotations
 
@@ -15,6 +15,6 @@ _NOTION_ID = re.compile(r" [0-9a-f]{32}$")
 
 
 def name_subject(stem: str, folder: str = "") -> str:
-    """Return the subject that a file's name gives to its notes, or "" for a general name such as `MEMORY`."""
+    """Return the subject that a file's name gives to its text, or "" for a general name such as `MEMORY`."""
     name = _NOTION_ID.sub("", folder if stem.casefold() in _FOLDER_PAGES else stem)
     return "" if name.casefold() in _GENERAL_NAMES else name
