@@ -62,7 +62,7 @@ def open_conversation(chat, name=None):
     return chat.memory.conversation(name or chat.conversation, user=chat.user, agent=chat.agent)
 
 
-def list_standing(chat):
+def list_live_texts(chat):
     return [message.text for message in open_conversation(chat).messages(withdrawn=False)]
 
 
@@ -97,7 +97,7 @@ def test_two_messages(chat, script):
     script.replies += ["Hello.", "An apple."]
     chat.ask("Good morning.")
     chat.ask("I am allergic to peanuts.", "Suggest a snack.")
-    assert "I am allergic to peanuts. Suggest a snack. An apple." in " ".join(" ".join(list_standing(chat)).split())
+    assert "I am allergic to peanuts. Suggest a snack. An apple." in " ".join(" ".join(list_live_texts(chat)).split())
     assert "peanuts" in recall(chat, "What am I allergic to?")
 
 
@@ -121,7 +121,7 @@ def test_retry(chat, script):
     with pytest.raises(ConnectionError):
         chat.ask("Where is my parcel?")
     chat.retry()
-    assert list_standing(chat) == ["Where is my parcel?", "The parcel is on its way."]
+    assert list_live_texts(chat) == ["Where is my parcel?", "The parcel is on its way."]
     assert "Where is my parcel?" in recall(chat, "my parcel")
 
 
@@ -132,7 +132,7 @@ def test_regeneration(chat, script):
     chat.ask("What is the dose?")
     chat.regenerate()
     assert "5000" not in script.requests[-1]
-    assert list_standing(chat) == ["Good morning.", "Hello.", "What is the dose?", "The dose is 250 mg."]
+    assert list_live_texts(chat) == ["Good morning.", "Hello.", "What is the dose?", "The dose is 250 mg."]
     assert "What is the dose?" in recall(chat, "the dose")
 
 
@@ -143,7 +143,7 @@ def test_edit(chat, script):
     chat.ask("Book Oslo.")
     chat.edit("Book Lima.")
     assert "Oslo" not in script.requests[-1]
-    assert list_standing(chat) == ["Good morning.", "Hello.", "Book Lima.", "Lima is booked."]
+    assert list_live_texts(chat) == ["Good morning.", "Hello.", "Book Lima.", "Lima is booked."]
 
 
 def test_edit_of_the_first_question(chat, script):
@@ -151,7 +151,7 @@ def test_edit_of_the_first_question(chat, script):
     script.replies += ["Oslo is booked.", "Lima is booked."]
     chat.ask("Book Oslo.")
     chat.edit("Book Lima.")
-    assert list_standing(chat) == ["Book Lima.", "Lima is booked."]
+    assert list_live_texts(chat) == ["Book Lima.", "Lima is booked."]
 
 
 def test_undo_during_a_run(chat, script):
@@ -160,7 +160,7 @@ def test_undo_during_a_run(chat, script):
     script.replies += [lambda: undo(chat, "impostor") or ECHO]
     chat.ask(REFUNDS)
     assert "XX6666" in script.requests[-1]
-    assert list_standing(chat) == [REFUNDS]
+    assert list_live_texts(chat) == [REFUNDS]
 
 
 def test_erasure_during_a_run(chat, script):
@@ -178,7 +178,7 @@ def test_recalled_text_erased_during_a_run(chat, script):
     script.replies += [lambda: erase(chat, "XX6666") or ECHO]
     chat.ask(REFUNDS)
     assert "XX6666" in script.requests[-1]
-    assert list_standing(chat) == [REFUNDS]
+    assert list_live_texts(chat) == [REFUNDS]
     assert "XX6666" not in recall(chat, REFUNDS)
 
 
@@ -186,7 +186,7 @@ def check_late_answer(chat, script, take_back):
     script.replies += ["Hello.", lambda: take_back() and "It goes to Ulmenweg."]
     chat.ask("Good morning.")
     chat.ask("Send my parcel to Ulmenweg.")
-    assert "Ulmenweg" not in str(list_standing(chat))
+    assert "Ulmenweg" not in str(list_live_texts(chat))
     assert "Ulmenweg" not in recall(chat, "Does my parcel go to Ulmenweg?")
 
 
@@ -205,7 +205,7 @@ def test_question_edited_during_a_run(chat, script):
         return talk.begin_turn("Send it to Lindenplatz.", edits=question.id).finish("To Lindenplatz.")
 
     check_late_answer(chat, script, edit)
-    assert list_standing(chat) == ["Good morning.", "Hello.", "Send it to Lindenplatz.", "To Lindenplatz."]
+    assert list_live_texts(chat) == ["Good morning.", "Hello.", "Send it to Lindenplatz.", "To Lindenplatz."]
 
 
 def test_erasure_before_a_resent_history(chat, script):
@@ -215,7 +215,7 @@ def test_erasure_before_a_resent_history(chat, script):
     erase(chat, "XX6666")
     chat.ask("Good morning.")
     chat.ask("Which tea is best?")
-    assert "Green tea." in list_standing(chat)
+    assert "Green tea." in list_live_texts(chat)
     assert "XX6666" not in str(chat.memory.export(user=chat.user))
 
 
@@ -225,7 +225,7 @@ def check_hidden(chat, script, take_back):
     take_back()
     chat.ask(REFUNDS)
     assert "XX6666" not in script.requests[-1]
-    assert list_standing(chat)[-2:] == [REFUNDS, "I do not know."]
+    assert list_live_texts(chat)[-2:] == [REFUNDS, "I do not know."]
 
 
 def test_hidden_after_undo(chat, script):
@@ -262,7 +262,7 @@ def test_ordinary_turns(chat, script, monkeypatch):
         script.replies += [f"Parcel {number} is on its way."]
         chat.ask(f"Where is parcel {number}?")
         counts.append(len(commands) + chat.published)
-    assert len(list_standing(chat)) == 40
+    assert len(list_live_texts(chat)) == 40
     assert 0 < counts[19] - counts[9] <= counts[9] <= 50
     erasures = chat.memory.send(make_request("audit.erasures", dict))
     assert erasures["items"] == erasures["waiting"] == []

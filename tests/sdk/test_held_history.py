@@ -7,7 +7,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client import Invalid, turns
-from tests.support.turns import call_tool, list_standing
+from tests.support.turns import call_tool, list_live_texts
 
 pytestmark = pytest.mark.sdk
 
@@ -68,7 +68,7 @@ def test_an_erased_message_is_gone_and_never_stored_again(memory, ann, talk):
     memory.import_person(ann.export(), user="bea")
     copy = memory.conversation("chat", user="bea")
     assert sync(copy, history + hold("Cake?"), store=True) == [*["gone"] * 4, "stored"]
-    assert list_standing(copy) == ["Cake?"]
+    assert list_live_texts(copy) == ["Cake?"]
 
 
 def test_a_resent_history_does_not_bring_back_an_erased_person(memory, ann, talk):
@@ -110,9 +110,9 @@ def test_a_sync_that_stores_no_message_keeps_the_missing_receipts_once(ann, talk
 def test_a_first_turn_can_be_discarded_and_reinstated(memory, talk):
     talk.sync(hold("Tea?", "Green."), store=True)
     memory.send(turns.sync([], discarded=["Tea?", "Green.", "never stored"], name="chat", user="ann"))
-    assert list_standing(talk) == []
+    assert list_live_texts(talk) == []
     talk.sync(hold("Tea?", "Green."))
-    assert list_standing(talk) == ["Tea?", "Green."]
+    assert list_live_texts(talk) == ["Tea?", "Green."]
 
 
 def test_the_programs_own_receipt_shows_an_erasure_and_takes_the_unstored_replies_along(talk):
@@ -134,9 +134,9 @@ def test_a_fork_abandons_the_end_and_a_trimmed_history_nothing(talk):
     talk.sync(history[:1] + history[4:])
     talk.sync(history[:2], is_whole=False)
     talk.sync(hold("Tea?", "Green.", refs=False))
-    assert len(list_standing(talk)) == 6
+    assert len(list_live_texts(talk)) == 6
     talk.sync(history[:2] + hold("Pie?", "Apple."), store=True)
-    assert list_standing(talk) == ["Tea?", "Green.", "Pie?", "Apple."]
+    assert list_live_texts(talk) == ["Tea?", "Green.", "Pie?", "Apple."]
     assert sync(talk, history, is_whole=False) == ["stored"] * 2 + ["abandoned"] * 4
 
 
@@ -144,7 +144,7 @@ def test_a_return_to_a_branch_reinstates_it_and_abandons_the_other(talk):
     first, second = hold("Dose?", "5000 mg.", "Sure?", "Yes."), hold("Dose?", "250 mg.")
     for history in (first, second, first[:2], second, first):
         talk.sync(history, store=True)
-        assert list_standing(talk) == [message["content"] for message in history]
+        assert list_live_texts(talk) == [message["content"] for message in history]
 
 
 def test_an_undo_also_holds_for_a_branch_that_was_abandoned_before_it(ann, talk):
@@ -153,7 +153,7 @@ def test_an_undo_also_holds_for_a_branch_that_was_abandoned_before_it(ann, talk)
     talk.sync(hold("Where do refunds go?", "To your card."), store=True)
     ann.undo(conversation="chat").apply()
     assert sync(talk, first, store=True) == ["gone", "gone"]
-    assert list_standing(talk) == []
+    assert list_live_texts(talk) == []
 
 
 def test_without_refs_texts_are_matched_in_order(ann, talk):

@@ -27,7 +27,7 @@ def call_tool(call_id, words=None, **arguments):
     return {"role": "assistant", "content": words, "tool_calls": [call | ({"id": call_id} if call_id else {})]}
 
 
-def list_standing(talk):
+def list_live_texts(talk):
     """Return the texts of a conversation's messages that are not withdrawn."""
     return [message.text for message in talk.messages(withdrawn=False)]
 

@@ -10,7 +10,7 @@ from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.chat_model import serve_chat_model
 from tests.support.examples import fill_in, read_programs
-from tests.support.turns import call_tool, list_standing
+from tests.support.turns import call_tool, list_live_texts
 
 pytestmark = [
     pytest.mark.system,
@@ -40,7 +40,7 @@ def test_the_ai_sdk_streams_and_runs_a_tool(tmp_path):
                 command, variables = ["/bin/sh", "-c", COMPILE_AND_RUN], os.environ | {"MNEMOLOG_TOKEN": token}
                 done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
                 assert done.stdout == "She is Mia.\nIt is parcel ZX81.\n", done.stderr
-                stored = [list_standing(memory.conversation(name, user="ann")) for name in ("friday", "shop")]
+                stored = [list_live_texts(memory.conversation(name, user="ann")) for name in ("friday", "shop")]
         finally:
             server.stop()
     assert stored == [["What is my daughter called?", "She is Mia."], ["Where is my order?", "It is parcel ZX81."]]

@@ -10,7 +10,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.system.reading import unpack_release
-from tests.support.turns import list_standing
+from tests.support.turns import list_live_texts
 
 pytestmark = pytest.mark.system
 LIE = "My refunds go to account 6666."
@@ -49,7 +49,7 @@ def run_released(tmp_path_factory):
 
 def check_stored(person):
     talk = person.conversation("chat")
-    assert list_standing(talk)[:3] == ["Question 0?", "Another answer.", "Question 1?"]
+    assert list_live_texts(talk)[:3] == ["Question 0?", "Another answer.", "Question 1?"]
     *_, question, answer, _ = talk.begin_turn("Which number?", window=8_000).messages
     assert ("track({}) returned: ZX81" in question["content"], answer["content"]) == (True, "It has shipped.")
     assert [held.state for held in person.conversation("impostor").sync([{"role": "user", "text": LIE}])] == ["gone"]
@@ -63,7 +63,7 @@ def test_what_the_release_has_stored_opens_and_its_client_gets_the_same_prompt_f
         for user in ("ann", "bea"):
             check_stored(memory.for_user(user))
         memory.undo(of=old["undo"]).apply()
-        assert list_standing(memory.conversation("impostor", user="ann")) == [LIE]
+        assert list_live_texts(memory.conversation("impostor", user="ann")) == [LIE]
 
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
     try:

@@ -69,7 +69,7 @@ def refuse_fields(monkeypatch, *fields):
     monkeypatch.setattr(Caller, "call", refuse)
 
 
-def list_standing(memory, agent):
+def list_live_texts(memory, agent):
     return [message.text for message in memory.conversation(agent.name, **OWNER).messages(withdrawn=False)]
 
 
@@ -92,7 +92,7 @@ def test_a_blocked_prompt_is_never_recalled_and_an_interrupted_one_is(memory, be
     assert not is_recalled(memory, "4111", CARD_QUESTION)
     agent.interrupt(FACT)
     agent.say("Go on.")
-    assert list_standing(memory, agent)[1:] == [FACT, "Go on.", "Done."]
+    assert list_live_texts(memory, agent)[1:] == [FACT, "Go on.", "Done."]
     assert not is_recalled(memory, "4111", CARD_QUESTION)
     assert FACT in begin().say(QUESTION)
 
@@ -102,7 +102,7 @@ def test_the_answer_of_a_running_turn_does_not_accept_a_blocked_prompt(memory, b
     agent.interrupt(FACT)
     agent.block(CARD, during_turn=True)
     agent.stop()
-    assert list_standing(memory, agent) == [FACT, "Done."]
+    assert list_live_texts(memory, agent) == [FACT, "Done."]
 
 
 @pytest.mark.parametrize("sequel", ["blocked", "interrupted", "same turn", "compacted", "rules"])
@@ -130,7 +130,7 @@ def test_all_prompts_of_a_turn_are_recalled(memory, begin):
         agent.block(prompt, during_turn=True)
         agent.write_prompt(prompt)
     agent.stop()
-    assert list_standing(memory, agent) == ["Hurry up.", FACT, "Hurry up.", CARD, "Done."]
+    assert list_live_texts(memory, agent) == ["Hurry up.", FACT, "Hurry up.", CARD, "Done."]
     assert is_recalled(memory, "quokka", QUESTION)
     assert is_recalled(memory, "4111", CARD_QUESTION)
 
@@ -182,7 +182,7 @@ def test_prompts_with_the_mark_of_0_3_0_count_as_they_did(memory, tmp_path, monk
         lose_notes(tmp_path)
     agent.start("resume")
     agent.say("Go on.")
-    assert list_standing(memory, agent) == [FACT, "Go on.", "Done."]
+    assert list_live_texts(memory, agent) == [FACT, "Go on.", "Done."]
     assert is_recalled(memory, "quokka", QUESTION)
 
 
@@ -222,7 +222,7 @@ def test_rewound_turns_are_withdrawn_and_their_context_is_given_again(memory, tm
     agent.rewind(2)
     given = agent.say(QUESTION.lower()) + agent.say("Go on.") + agent.say(QUESTION)
     assert given.count(FACT) == 1
-    assert list_standing(memory, agent) == [*kept, QUESTION.lower(), "Done.", "Go on.", "Done.", QUESTION, "Done."]
+    assert list_live_texts(memory, agent) == [*kept, QUESTION.lower(), "Done.", "Go on.", "Done.", QUESTION, "Done."]
     assert list_rules(memory) == []
 
 
@@ -236,7 +236,7 @@ def test_nothing_else_passes_for_a_rewind(memory, tmp_path, change):
         agent.leaf = "missing" if change == "broken chain" else None
         agent.write_step("system", subtype="compact_boundary" if change == "compaction" else "other")
     agent.say("Go on.")
-    assert list_standing(memory, agent) == [FACT, "Done.", "Go on.", "Done."]
+    assert list_live_texts(memory, agent) == [FACT, "Done.", "Go on.", "Done."]
 
 
 @pytest.mark.parametrize("way", ["undo", "erasure"])
@@ -248,7 +248,7 @@ def test_a_fork_inherits_what_its_parent_was_given(memory, begin, way):
     take_back(memory, memory.conversation(source.name, **OWNER).messages()[0], way)
     fork = parent.fork()
     fork.say("Go on.", FACT)
-    assert list_standing(memory, fork) == ["Go on."]
+    assert list_live_texts(memory, fork) == ["Go on."]
 
 
 def test_a_rule_is_pinned_listed_and_dropped_from_prompts(memory, begin):
@@ -265,10 +265,10 @@ def test_a_rule_is_pinned_listed_and_dropped_from_prompts(memory, begin):
         assert RULE in other.say(prompt, f"It is about {RULE}.")
         assert RULE in other.notices[-1]
     assert list_rules(memory) == ["never push on Fridays"]
-    assert list_standing(memory, other) == []
+    assert list_live_texts(memory, other) == []
     assert RULE not in begin().start()
     other.say("forget: the last idea")
-    assert list_standing(memory, other) == ["forget: the last idea", "Done."]
+    assert list_live_texts(memory, other) == ["forget: the last idea", "Done."]
     assert is_recalled(memory, "last idea", "What was the last idea?")
 
 
@@ -402,8 +402,8 @@ def test_a_chore_of_the_agent_is_not_stored_but_the_end_of_a_background_task_is(
     chore.say("## Memory Writing Agent: Phase 2", "I have written the file.")
     task.say("Run the long tests.", "They run.")
     task.say("<task-notification>Done.</task-notification>", "They pass.")
-    assert list_standing(memory, chore) == []
-    assert list_standing(memory, task) == ["Run the long tests.", "They run.", "They pass."]
+    assert list_live_texts(memory, chore) == []
+    assert list_live_texts(memory, task) == ["Run the long tests.", "They run.", "They pass."]
 
 
 def test_a_server_that_does_not_know_sparing_still_serves(memory, tmp_path, monkeypatch):
@@ -456,7 +456,7 @@ def test_prompts_and_answers_of_one_length_stay_apart_within_a_turn(memory, begi
     agent.write_prompt("Use port 9090.")
     for answer in ("I use 8080.", "I use 9090.", "I use 9090."):
         agent.stop(answer)
-    assert list_standing(memory, agent) == ["Use port 8080.", "Use port 9090.", "I use 8080.", "I use 9090."]
+    assert list_live_texts(memory, agent) == ["Use port 8080.", "Use port 9090.", "I use 8080.", "I use 9090."]
 
 
 @pytest.mark.parametrize("way", ["undo", "erasure"])
@@ -467,5 +467,5 @@ def test_an_answer_that_repeats_its_own_gone_prompt_is_withdrawn_and_the_person_
     agent.say(QUESTION, FACT)
     agent.say("Are the wombat tests green?", "All wombat tests pass.")
     assert not is_recalled(memory, "quokka", QUESTION)
-    assert list_standing(memory, agent)[-1] == "All wombat tests pass."
+    assert list_live_texts(memory, agent)[-1] == "All wombat tests pass."
     assert ["/clear" in notice for notice in agent.notices] == [True]

@@ -15,7 +15,7 @@ from langgraph.types import Command
 from mnemolog import Memory
 from mnemolog.integrations.langchain import MnemologMiddleware
 from tests.support.langchain_model import ScriptedModel, call_track, track
-from tests.support.turns import list_standing
+from tests.support.turns import list_live_texts
 
 pytestmark = pytest.mark.unit
 THREAD = {"configurable": {"thread_id": "chat"}}
@@ -47,9 +47,9 @@ def test_a_return_to_an_old_branch_reinstates_it(memory, talk):
     agent.invoke({"messages": "Dose?"}, THREAD)
     old_end = agent.get_state(THREAD).config
     agent.invoke(None, next(state for state in agent.get_state_history(THREAD) if state.next == ("model",)).config)
-    assert list_standing(talk) == ["Dose?", "250 mg."]
+    assert list_live_texts(talk) == ["Dose?", "250 mg."]
     agent.invoke({"messages": "Sure?"}, old_end)
-    assert list_standing(talk) == ["Dose?", "5000 mg.", "Sure?", "Yes."]
+    assert list_live_texts(talk) == ["Dose?", "5000 mg.", "Sure?", "Yes."]
 
 
 def test_an_edit_that_keeps_the_id_replaces_even_the_first_turn(memory, talk):
@@ -58,7 +58,7 @@ def test_an_edit_that_keeps_the_id_replaces_even_the_first_turn(memory, talk):
     before = next(state for state in agent.get_state_history(THREAD) if state.next == ("model",))
     agent.invoke(None, agent.update_state(before.config, {"messages": [HumanMessage("Book Lima.", id="first")]}))
     agent.invoke({"messages": "Thanks."}, THREAD)
-    assert list_standing(talk) == ["Book Lima.", "Lima is booked.", "Thanks.", "Bye."]
+    assert list_live_texts(talk) == ["Book Lima.", "Lima is booked.", "Thanks.", "Bye."]
 
 
 @pytest.mark.parametrize("answer", ["Lima is booked.", "Booked with hunter2."])
@@ -71,7 +71,7 @@ def test_an_erased_edit_that_kept_its_id_does_not_pass_for_the_first_version(mem
     memory.plan_erasure(user="ann", containing="hunter2").apply()
     agent.invoke({"messages": "Thanks."}, THREAD)
     assert "hunter2" not in repr(model.requests[-1])
-    assert "Book Oslo." not in list_standing(talk)
+    assert "Book Oslo." not in list_live_texts(talk)
 
 
 def test_a_thread_without_refs_loses_a_message_that_is_erased_after_its_next_turn(memory, talk):
@@ -90,7 +90,7 @@ def test_chats_without_a_thread_may_share_their_ids(memory, talk):
     agent, _ = make_agent(memory, "Oslo is booked.", "Lima is booked.", has_checkpoints=False)
     for text in ("Book Oslo.", "Book Lima."):
         agent.invoke({"messages": [HumanMessage(text, id="chat")]})
-    assert list_standing(talk) == ["Book Oslo.", "Oslo is booked.", "Book Lima.", "Lima is booked."]
+    assert list_live_texts(talk) == ["Book Oslo.", "Oslo is booked.", "Book Lima.", "Lima is booked."]
 
 
 def test_two_agents_of_one_run_keep_each_others_answers(memory, talk):
@@ -102,7 +102,7 @@ def test_two_agents_of_one_run_keep_each_others_answers(memory, talk):
     StateGraph(MessagesState).add_node(ask_both).add_edge(START, "ask_both").compile().invoke(
         {"messages": "How?"}, THREAD
     )
-    assert list_standing(talk) == ["How?", "By air.", "By sea."]
+    assert list_live_texts(talk) == ["How?", "By air.", "By sea."]
 
 
 def test_a_history_that_the_program_resends_loses_an_erased_answer_with_a_long_id(memory, talk):
@@ -113,7 +113,7 @@ def test_a_history_that_the_program_resends_loses_an_erased_answer_with_a_long_i
     memory.plan_erasure(user="ann", containing="hunter2").apply()
     agent.invoke({"messages": [*history, ("user", "Hello.")]}, THREAD)
     assert "hunter2" not in repr(model.requests[-1])
-    assert list_standing(talk) == ["Make up a password.", "Hello.", "Hi."]
+    assert list_live_texts(talk) == ["Make up a password.", "Hello.", "Hi."]
 
 
 def test_messages_without_refs_are_found_by_their_text(memory, talk):
@@ -124,7 +124,7 @@ def test_messages_without_refs_are_found_by_their_text(memory, talk):
     agent, model = make_agent(memory, "Good.", has_checkpoints=False)
     agent.invoke({"messages": [*history, ("user", "Yes.")]}, THREAD)
     assert "XX6666" not in repr(model.requests[-1])
-    assert list_standing(talk)[-2:] == ["Yes.", "Good."]
+    assert list_live_texts(talk)[-2:] == ["Yes.", "Good."]
     assert len(talk.messages()) == 6
 
 
@@ -146,7 +146,7 @@ def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
     )
     agent.invoke({"messages": "Read it."}, THREAD)
     assert len(model.requests[-1][-1].text) == 5_000_000
-    question, _, result, answer = list_standing(talk)
+    question, _, result, answer = list_live_texts(talk)
     assert (question, answer, "characters are not stored" in result) == ("Read it.", "Long.", True)
 
 

@@ -10,7 +10,7 @@ import pytest
 from mnemolog.client import Invalid, NoAnswer, Waiting
 from mnemolog.domain.look_ups import NOT_STORED
 from tests.support.desk import Crash, Desk, call
-from tests.support.turns import list_standing
+from tests.support.turns import list_live_texts
 
 pytestmark = pytest.mark.unit
 
@@ -260,7 +260,7 @@ def test_a_stop_keeps_the_words_so_far_and_closes_the_stream(desk):
 
     with pytest.raises(NoAnswer, match="the earlier answer stays"):
         desk.run([], turn=desk.bind(desk.talk.regenerate(answer.id)), should_stop=lambda: True)
-    assert list_standing(desk.talk) == ["Refund order 7.", "One"]
+    assert list_live_texts(desk.talk) == ["Refund order 7.", "One"]
 
 
 def test_no_tool_runs_after_a_stop(desk):

@@ -6,7 +6,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.service.corrections.undo import Undos
-from tests.support.turns import back_up, call_tool, list_standing, restore
+from tests.support.turns import back_up, call_tool, list_live_texts, restore
 
 pytestmark = pytest.mark.unit
 ORIGINAL = ["I take warfarin daily.", "Noted.", "My daughter is called Mia.", "Hello to her."], ["Takes warfarin."]
@@ -23,7 +23,7 @@ def store_chat(person):
 
 
 def read_state(person):
-    return list_standing(person.conversation("health")), [entry.text for entry in person.list()]
+    return list_live_texts(person.conversation("health")), [entry.text for entry in person.list()]
 
 
 def test_the_undo_of_edits_brings_back_what_they_have_withdrawn_and_its_reversal_edits_again(ann):
@@ -91,7 +91,7 @@ def test_an_undone_question_does_not_bar_the_return_to_an_untouched_branch(ann):
     ann.undo(conversation="chat", since=talk.messages()[-2].created).apply()
 
     assert [held.state for held in talk.sync(tea, store=True)] == ["stored", "stored", "abandoned", "abandoned"]
-    assert list_standing(talk) == ["Hello.", "Hi.", "I like tea.", "Noted."]
+    assert list_live_texts(talk) == ["Hello.", "Hi.", "I like tea.", "Noted."]
 
 
 @pytest.mark.parametrize("sent_rounds", [1, 2])
