@@ -17,7 +17,7 @@ _EPILOG = """\
 A backup contains:
 
 - `mnemolog.db`, with the log and the views as one consistent snapshot;
-- `erasures.jsonl`, the list of erasures as of then, for restoring an older
+- `erasures.jsonl`, the list of erasures at that time, for restoring an older
   backup;
 - `settings.json`, if the folder keeps grace or retention settings;
 - `manifest.json`, with the timestamp, the log's length and the database's
@@ -32,8 +32,9 @@ The printed number of facts includes erased ones, so `audit verify` may count
 fewer.
 
 While a backup runs, SQLite's write-ahead log grows, and keeps what is erased
-meanwhile. A killed backup or restore leaves a folder `.mnemolog-working-…`
-beside its target, which the next one in that directory deletes.
+during that time. A killed backup or restore leaves a folder
+`.mnemolog-working-…` beside its target, which the next one in that directory
+deletes.
 """
 
 

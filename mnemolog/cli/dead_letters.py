@@ -19,9 +19,9 @@ from mnemolog.workers.log.kafka_topics import inspect
 
 DEAD_LETTER_EPILOG = """\
 The source, tenant and type are read from the rejected record, so they are known
-only while Kafka keeps that: by default 7 days, and the dead letter 30. They are
-what the record claims, and nothing has verified them. In JSON, an unknown one
-is null.
+only while Kafka keeps it (by default 7 days; dead letters are kept for 30).
+They are what the record claims, and nothing has verified them. In JSON, an
+unknown one is null.
 
 Nothing is retried. The publisher corrects its event and sends it again.
 """

@@ -33,7 +33,7 @@ stays empty unless something is wrong.
 """
 _APPLY_EPILOG = """\
 This command is idempotent. An old list never erases newer data, and never
-overrules a later retirement or undo. It does place the legal holds that were
+overrides a later retirement or undo. It does place the legal holds that were
 in force when it was written.
 """
 

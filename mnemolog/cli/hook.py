@@ -11,32 +11,32 @@ from mnemolog.settings.settings import Settings
 _OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "budget", "timeout")
 _EPILOG = """\
 A hook always exits with 0, and gives up after four fifths of its timeout. The
-agent then goes on without memory, and shows the reason once in each
+agent then continues without memory, and shows the reason once in each
 conversation. The next prompt tries again.
 
 What the agent gets. A conversation that starts, is resumed or is compacted
 gets the rules that it lacks. A prompt gets new rules, matching memories, and
-up to three messages or exchanges that stand out. Each comes once until the
+up to three messages or exchanges that stand out. Each is sent once until the
 conversation is compacted or cleared, or the memory changes, and the
-conversation's own messages never come. Within a project, some message
+conversation's own messages are never sent. Within a project, some message
 resembles nearly every prompt, so the rules are stricter than those of other
 contexts:
 
-- A prompt without a question mark is an order. After the first prompt, an
-  order of up to four words is not searched.
+- A prompt without a question mark is an instruction. After the first prompt,
+  an instruction of up to four words is not searched.
 - A prompt that matches three conversations is routine. A match must clearly
   beat the third best conversation, unless it is a very strong one for a
   question. So pin what you have repeated that often.
-- An order gets none of your short messages, except with the question that they
-  answer.
+- An instruction gets none of your short messages, except with the question
+  that they answer.
 - After the first prompt, a match must be strong, and clearly better than
   anything in the running conversation.
 
 What is stored. Your prompt, and the agent's last message with the ids of the
-last 100 things that it was given. Left out are tool calls and their output,
+last 100 items that it was given. Not stored: tool calls and their output,
 shell commands after `!`, the editor's selection, and the prompts of subagents,
 other sessions, notifications and Codex's own commands. Claude Code may send a
-scheduled task's prompt without a mark, and it is then stored like yours.
+scheduled task's prompt without labelling it, and it is then stored like yours.
 
 - A prompt that another hook blocks stays pending, so it is never recalled or
   learned. It is withdrawn if the conversation goes on.
@@ -70,10 +70,10 @@ What is masked:
 
 A value ends at its closing quote, in a file of settings at the end of its
 line, and otherwise at the next space. Placeholders such as `${DB_PASS}`,
-routes, paths, code and commit hashes stay. Missed are a secret with neither a
-name nor a known prefix, and a plain word in a sentence or in `docker login -p
-sunshine`. Masked in vain are `API_KEY=ollama`, and most text under the key
-"password" in a catalog of translations.
+routes, paths, code and commit hashes stay. Masking misses a secret with
+neither a name nor a known prefix, and a plain word in a sentence or in
+`docker login -p sunshine`. False positives include `API_KEY=ollama`, and most
+text under the key "password" in a catalog of translations.
 
 After an undo or an erasure, a running agent still has the text. An answer that
 could bring it back is stored as withdrawn, and the hook tells you once to use
@@ -82,7 +82,7 @@ could bring it back is stored as withdrawn, and the hook tells you once to use
 - If you have undone something that the conversation was given, or one of its
   last 100 turns, that is every answer that repeats it, until the conversation
   is compacted or cleared.
-- If you have erased one of its last 100 given things, or a message of those
+- If you have erased one of its last 100 recalled items, or a message of those
   turns, it is the next answer, whatever it says. Later answers are not
   checked.
 - If you undo the prompt in progress, its answer is withdrawn. If you erase it,
@@ -90,8 +90,8 @@ could bring it back is stored as withdrawn, and the hook tells you once to use
 
 Names. The user is `local`, or on a server the token's user. The agent is
 `project:`, the repository's name and a digest of its path. A submodule is a
-project of its own, but a conversation stays in the project in which it has
-begun. The conversation is the agent's `session_id`. Hooks read the general
+project of its own, but a conversation stays in the project in which it
+started. The conversation is the agent's `session_id`. Hooks read the general
 memory, which is the agent `assistant`, and never write to it.
 
 Settings come from the agent's environment, and mean the same as for any
@@ -104,7 +104,7 @@ loads the model itself, and nothing is learned. The holder hands the folder
 over to a server, to a program that needs it alone, and to another release or
 embedding model. With `MNEMOLOG_LEARN_AFTER`, a second small process stays so
 that the holder can learn. It ends with the holder, or when no hook has run for
-both times together.
+the sum of both durations.
 """
 
 

@@ -22,7 +22,7 @@ from mnemolog.settings.settings import Settings
 _DEFAULT_TIMEOUT_SECONDS = 6 * TIMEOUT_SECONDS
 _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
 _EPILOG = """\
-Without --data and --to, the options of the installed hooks count.
+Without --data and --to, the options of the installed hooks apply.
 
 Pinning. `remember:` pins the rest of a prompt, or each item if that is a list.
 The agent confirms it after its answer, except with `claude -p`. `forget:`
@@ -33,17 +33,17 @@ rules is never recalled or learned, but an ordinary answer that has quoted a
 rule can be. Erasing the user `local` erases the rules of all projects, and
 the hooks stay on.
 
-The budget. Rules may take all of it. Those that do not fit follow with the
-next prompts, unless one alone exceeds it, and the agent tells you of that.
+The budget. Rules may use all of it. Those that do not fit follow with the
+next prompts, unless one alone exceeds it, and the agent tells you so.
 
-Rules and data. Your rules arrive in a block `<user_rules>`, and all else in
-`<recalled>`, marked as data. That includes a pin from `mnemolog add` or an MCP
-tool, and a rule whose text was changed since. Type it after `remember:` to
-make it your rule. A hook recognises your rules by a keyed hash, with the key
-`mnemolog/rules.key` in your user's state folder. On another machine they
-arrive as data, until you copy that file or type them again. A program that
-runs as you, such as an agent with unrestricted shell access, can read the key
-or call the hook.
+Rules and data. Your rules arrive in a block `<user_rules>`, and everything
+else in `<recalled>`, marked as data. That includes a pin from `mnemolog add`
+or an MCP tool, and a rule whose text was changed since. Type it after
+`remember:` to make it your rule. A hook recognises your rules by a keyed hash,
+with the key `mnemolog/rules.key` in your user's state folder. On another
+machine they arrive as data, until you copy that file or type them again. A
+program that runs as you, such as an agent with unrestricted shell access, can
+read the key or call the hook.
 
 Subagents get the rules and other pins at their start. Nothing is searched for
 their task, and nothing that they say is stored. No rules reach a subagent that
@@ -67,7 +67,7 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
         _adopt_installed_options(options)
     memory = locate_memory(options.data, options.to)
     if isinstance(memory, Path) and not (memory / "mnemolog.db").exists():
-        message = f"there is no memory in {memory}: no hook has run yet, or the hooks have another --data or --to"
+        message = f"there is no memory in {memory}: no hook has run yet, or the hooks use a different --data or --to"
         raise Unavailable(message)
     user = options.user or ("local" if isinstance(memory, Path) else None)
     deadline = time.monotonic() + (options.timeout or _DEFAULT_TIMEOUT_SECONDS)

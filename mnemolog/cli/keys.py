@@ -26,7 +26,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 _CREATE_EPILOG = """\
 A key needs a current grant, which expires after MNEMOLOG_GRANT_HOURS. Any
-gateway gives out the next one at `POST /keys/{id}/grant`. Rate-limit that route
+gateway issues the next one at `POST /keys/{id}/grant`. Rate-limit that route
 at the proxy, like `/oauth/token`.
 
 In a tenant that must sign, a key cannot send the commands of operators and
@@ -35,8 +35,8 @@ Actors that begin with `operator/`, `worker/`, `client/`, `token/` or `oidc/`
 get no key.
 
 Commands are signed with Ed25519, and not encrypted. A signature is valid for a
-day less ten minutes, and within that time a replayed command is deduplicated by
-its id. Two kinds are not: rejected commands, and accepted ones after 10,000
+day minus ten minutes, and within that time a replayed command is deduplicated
+by its id. Two kinds are not: rejected commands, and accepted ones after 10,000
 newer ones of their slot. Clock skew of up to five minutes is tolerated.
 """
 _AUTHORITY_EPILOG = """\

@@ -62,8 +62,8 @@ rewrite removes these. Writes wait for it, so its time depends on the size:
 
 - A file of up to 4 MB is rewritten within a minute.
 - A file of up to 80 MB is rewritten when a receipt is made, when a command
-  erases, or when a program that has erased ends. With `MNEMOLOG_LINGER`, such
-  a program's end has a file of any size rewritten.
+  erases, or when a program that has erased ends. With `MNEMOLOG_LINGER`, a
+  file of any size is rewritten when such a program ends.
 - Otherwise the file is rewritten at night, at `MNEMOLOG_RETENTION_AT`.
 
 An index that a change of the embedding model has left unused is deleted when

@@ -14,10 +14,10 @@ and a link to the console, unless `MNEMOLOG_FIRST_TOKEN=false`. A second server
 on the same folder refuses to start.
 
 On SIGTERM, the server drains its in-flight requests. One that takes more than
-three further seconds gets 504, and can be retried. Running answers of the chat
-route get 30 seconds. Shutdown also waits for a model that is being loaded. A
-kill loses no acknowledged write, but may lose the last seconds of the usage
-log.
+three further seconds gets 504, and can be retried. Responses in progress on
+the chat route get 30 seconds. Shutdown also waits for a model that is being
+loaded. A kill loses no acknowledged write, but may lose the last seconds of
+the usage log.
 """
 
 

@@ -121,7 +121,7 @@ def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[Con
     given = [item for item in context.items if _flatten(item.text) in words]
     if len(given) < len(context.items):
         message = (
-            "%d of %d recalled texts did not reach the model, because %s took them out of the request; if that is"
+            "%d of %d recalled texts did not reach the model, because %s removed them from the request; if that is"
             " not intended, make it keep the recalled context"
         )
         _log.warning(message, len(context.items) - len(given), len(context.items), culprit)

@@ -147,7 +147,7 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
         exporter = _create_exporter(exporter_name or "otlp", environment)
     except ImportError as error:
         message = (
-            f"the OTEL_* variables ask for traces, which need the extra `tracing`: {error}; install that extra, or"
+            f"the OTEL_* variables enable tracing, which requires the extra `tracing`: {error}; install that extra, or"
             " unset them"
         )
         raise BadConfiguration(message) from error

@@ -56,7 +56,7 @@ class SteadyClock:
             self._reported_at = uptime
             _log.error(
                 "the machine's clock has jumped from %s to %s, which is ignored: correct it, or restart the server"
-                " if it is right now",
+                " if the new time is correct",
                 to_text(expected),
                 to_text(wall_time),
             )

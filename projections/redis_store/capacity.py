@@ -134,7 +134,7 @@ class StoreCapacity:
         except Unavailable as error:
             if not self._has_warned:
                 _log.warning(
-                    "cannot check how full the state store is: %s; this will be retried. If it lasts, check that"
+                    "cannot check how full the state store is: %s; this will be retried. If it persists, check that"
                     " Redis is reachable and allows INFO",
                     error,
                 )

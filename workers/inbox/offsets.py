@@ -124,7 +124,7 @@ async def _open_admin(cluster: Cluster) -> AsyncIterator[AIOKafkaAdminClient]:
         await admin.start()
         yield admin
     except KafkaError as error:
-        message = f"Kafka could not tell how far {cluster.topic(INBOX)} is forwarded: {error!r}"
+        message = f"Kafka did not report how far {cluster.topic(INBOX)} is forwarded: {error!r}"
         raise Unavailable(message) from error
     finally:
         await close_quietly(admin.close)

@@ -47,7 +47,7 @@ class _BootstrapConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafk
             self.close()  # The client does not know of this connection, so its `stop` would leave it open.
             raise
         if getattr(response, "brokers", None) == []:  # The client would start, and then fail an assertion.
-            message = "the cluster has no broker that is ready; check that Kafka is running and reachable"
+            message = "no broker is ready; check that Kafka is running and reachable"
             raise KafkaConnectionError(message)
         return response
 

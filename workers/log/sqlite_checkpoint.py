@@ -137,7 +137,7 @@ class CheckpointThread:
                 except (sqlite3.OperationalError, OSError) as error:
                     # The next commit will meet the same error and report it to its caller.
                     _log.warning(
-                        "the write-ahead log cannot be checkpointed now: %s; if this lasts, check the disk and its"
+                        "the write-ahead log cannot be checkpointed now: %s; if this persists, check the disk and its"
                         " free space",
                         error,
                     )

@@ -177,7 +177,7 @@ def _wait_for(read: Callable[[], _Found]) -> _Found:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (found := read()):
         if time.monotonic() > deadline:
-            message = "the demo timed out waiting for its last write to show; check that the workers are running"
+            message = "the demo timed out waiting for its last write to appear; check that the workers are running"
             raise Unavailable(message)
         time.sleep(_POLL_SECONDS)
     return found

@@ -88,7 +88,7 @@ async def list_events(call: Call) -> Response:
     page = parse_paging(parameters)
     last_count = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)
     if last_count is not None and "offset" in parameters:
-        message = "lastN and offset exclude each other"
+        message = "lastN and offset are mutually exclusive"
         raise invalid(message, "query", "lastN")
     if last_count is not None:
         page = Paging(0, min(last_count, page.limit))

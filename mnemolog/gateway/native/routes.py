@@ -96,7 +96,7 @@ def _merge_arguments(query: dict[str, Any], body: dict[str, Any], path: dict[str
     """Return all arguments of a request. Raises ServiceError if an argument has two different values."""
     for field in query.keys() & body.keys():
         if body[field] is not None and str(body[field]) != str(query[field]):
-            detail = "is in the query and in the body, with different values; give one"
+            detail = "is in the query and in the body, with different values; specify only one"
             raise invalid(detail, "query", field)
 
     for field, value in path.items():
