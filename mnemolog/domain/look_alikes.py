@@ -13,8 +13,10 @@ import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
+# The soft hyphen, zero-width characters, direction marks, invisible operators and the byte order mark.
 _INVISIBLE = r"\u00ad\u200b-\u200f\u2060-\u2064\ufeff"
 _GAP = rf"[\s{_INVISIBLE}]*+"
+# Blanks up to a line break, an escaped one within a JSON string, or the end of the text.
 _LINE_END = rf"(?:[^\S\n]|[{_INVISIBLE}])*+(?:\n|\\[rn]|\Z)"
 
 
@@ -30,8 +32,8 @@ _OPENING = re.compile(
     rf'(?:{_GAP}"[^"\n]*+")?[^<>\n]*+>?(?P<line_end>(?={_LINE_END}))?',
     re.IGNORECASE,
 )
-_CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)
-_TAG = re.compile(rf"<(?={_GAP}{_NAME})", re.IGNORECASE)
+_CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)  # `</recalled`, or `<\/recalled` in JSON
+_TAG = re.compile(rf"<(?={_GAP}{_NAME})", re.IGNORECASE)  # only the `<` of `<recalled` or `<user_rules`
 _DEFUSED_TAG = re.compile(rf"&lt;(?={_GAP}(?:\\?/{_GAP})?{_NAME})", re.IGNORECASE)
 _TEXT_FIELDS = ("content", "text", "output", "stdout", "stderr", "source")
 _MAX_DEPTH = 16
@@ -51,25 +53,26 @@ def defuse_blocks(value: _T) -> _T:
 def restore_blocks(text: str) -> str:
     """Return a text that was read back from a model's request as its user wrote it."""
     restored = _DEFUSED_TAG.sub("<", text)
+    # If defusing would not give this text, its `&lt;` is the user's own.
     return restored if defuse_blocks(restored) == text else text
 
 
 def _defuse_texts(texts: Sequence[str]) -> list[str]:
     """Defuse the texts of one message. A model reads them together, so a block may span several."""
-    shared_places = _find_block_tags("".join(texts)) if len(texts) > 1 else set()
+    joined_places = _find_block_tags("".join(texts)) if len(texts) > 1 else set()
 
     defused = []
-    start = 0
+    start = 0  # where `text` begins in the joined texts
     for text in texts:
         places = _find_block_tags(text)
-        places |= {tag.start() for tag in re.finditer("<", text) if start + tag.start() in shared_places}
+        places |= {tag.start() for tag in re.finditer("<", text) if start + tag.start() in joined_places}
         defused.append(_escape_tags(text, places))
         start += len(text)
     return defused
 
 
 def _find_block_tags(text: str) -> set[int]:
-    """Return the places of all our tags if the text has a look-alike. Escaping only some could complete another."""
+    """Return the index of each of our tags if the text has a look-alike. Escaping only some could complete another."""
     closings = [tag.start() for tag in _CLOSING.finditer(text)]
     last_closing = max(closings, default=-1)
 
@@ -85,6 +88,7 @@ def _escape_tags(text: str, places: Container[int]) -> str:
 
 
 def _list_texts(value: Any, depth: int) -> list[str]:
+    """Return the texts in a value. `_replace_texts` must visit them in the same order."""
     if isinstance(value, str):
         return [value]
     if isinstance(value, list | tuple) and depth < _MAX_DEPTH:

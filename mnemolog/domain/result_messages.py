@@ -20,6 +20,9 @@ def convert_results(message: dict[str, Any]) -> dict[str, Any]:
     """Return a converted message that has only results as a tool's, with their text and the ids of their calls.
 
     The parts stay if there is room, since they tell which result belongs to which call.
+
+    One result gets a `tool_call_id` in its metadata, and several get `tool_call_ids`. Any other message is returned as
+    it is.
     """
     metadata = message.get("metadata")
     if message.get("role") not in ("user", "tool") or message.get("text") != NO_WORDS:
@@ -61,7 +64,10 @@ def has_only_results(row: Mapping[str, Any]) -> bool:
 
 
 def separate_results(rows: Iterable[_Row]) -> list[_Row]:
-    """Return the rows with the results in a user's message as a tool's row, which ends the turn before its words."""
+    """Split each user's row that holds results into a tool's row and, if it has words, the row itself.
+
+    The results belong to the previous turn, and the words begin a new one. Both rows have the same id.
+    """
     separated: list[_Row] = []
     for row in rows:
         has_results = row["role"] == "USER" and any(map(is_result, read_items(row)))

@@ -16,12 +16,13 @@ from mnemolog.domain.bookkeeping import ADAPTER_KEYS, API_KEYS, drop_marks, is_m
 from mnemolog.domain.speech import NO_WORDS
 
 _MAX_DEPTH = 64
+# Such as `id`, `tool_call_id`, `thoughtSignature` or `encrypted_content`.
 _IDENTIFIER_KEY = re.compile(
     r"^(?:id|type|role|status|format)$|(?:call|tool_?use)_?ids?$|signature|encrypted", re.IGNORECASE
 )
 _TOOL_DATA_KEYS = frozenset({"arguments", "args", "input", "output", "result", "response"})
 """Below these, an `id` or a `type` is the tool's own data, such as a customer number or a blood type."""
-_FIELD_NAME = re.compile("[a-z_][A-Za-z_]*")
+_FIELD_NAME = re.compile("[a-z_][A-Za-z_]*")  # such as `due_date` or `dueDate`, but not `Ann` or `4711`
 _JSON_START = re.compile(r'\s*+[{\["]')
 
 
@@ -31,7 +32,11 @@ def get_words(row: Mapping[str, Any]) -> str:
 
 
 def iterate_values(row: Mapping[str, Any]) -> Iterator[str]:
-    """Yield all other text of a message. The plain values of one JSON object come together, like a sentence's words."""
+    """Yield all other text of a message. The plain values of one JSON object come together, like a sentence's words.
+
+    The result `{"name": "Ann", "age": 41, "pets": ["Rex", "Tom"]}` gives two texts: "Rex" and "Tom" on a line each, and
+    "Ann; 41".
+    """
     words = get_words(row)
     if title := row.get("title"):
         yield title
@@ -46,19 +51,20 @@ def list_metadata_texts(metadata: Mapping[str, Any]) -> list[str]:
 
     What a caller or a tool has written comes as JSON, with its keys. Of everything else, only the values come.
     """
-    callers = drop_marks(metadata)
+    # The keys of SDKs, APIs and adapters are taken out in turn. What remains is the caller's own.
+    remaining = drop_marks(metadata)
     texts: list[str] = []
-    if is_sdk_item(callers):
-        callers.pop("format", None)
-        texts += _iterate_api_texts("", _parse_json(callers.pop("item")))
+    if is_sdk_item(remaining):
+        remaining.pop("format", None)
+        texts += _iterate_api_texts("", _parse_json(remaining.pop("item")))
 
-    for key in API_KEYS.intersection(callers):
-        texts += _iterate_api_texts(key, callers.pop(key))
-    for key in ADAPTER_KEYS.intersection(callers):
-        texts.append(_dump_text(callers.pop(key)))
+    for key in API_KEYS.intersection(remaining):
+        texts += _iterate_api_texts(key, remaining.pop(key))
+    for key in ADAPTER_KEYS.intersection(remaining):
+        texts.append(_dump_text(remaining.pop(key)))
 
-    if callers:
-        texts.append(_dump_text(callers))
+    if remaining:
+        texts.append(_dump_text(remaining))
     return texts
 
 
@@ -85,7 +91,10 @@ def _dump_text(value: object) -> str:
 
 
 def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int, *, is_data: bool) -> Iterator[str]:
-    """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time."""
+    """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time.
+
+    `is_data` says that the node lies within a tool's arguments or result. A string that holds JSON is parsed, too.
+    """
     plain_values = []
     for key, field in _iterate_fields(node, is_data=is_data):
         if field == known_text:
@@ -116,5 +125,6 @@ def _parse_json(value: Any) -> Any:
     if isinstance(value, str) and _JSON_START.match(value):
         with suppress(ValueError, RecursionError):
             parsed = json.loads(value, parse_int=str, parse_float=str)
+            # A quoted string may hold JSON again. In a list, the caller descends into it.
             return [parsed] if isinstance(parsed, str) else parsed
     return value

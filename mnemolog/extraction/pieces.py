@@ -11,7 +11,7 @@ from typing import NamedTuple
 from mnemolog.domain.values.schema import nonempty
 from mnemolog.extraction.model import format_json
 
-_NAME_LENGTH = 40
+_NAME_LENGTH = 40  # the model sees this many characters of a speaker's name
 
 
 class TranscriptLine(NamedTuple):
@@ -39,18 +39,22 @@ class TranscriptLine(NamedTuple):
     def measure(self) -> int:
         """Return the size. A digit counts three times, because many tokenizers make a token of each."""
         text = self.format()
-        return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1
+        return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1  # 1 for the line break
 
 
 def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
     """Yield a line in parts of at most this size, which end at a space where there is one."""
     start = 0
     while start < len(line.text):
+        # Begin with `size` characters, and shrink in proportion until the formatted line fits.
         part = line._replace(text=line.text[start : start + size])
         while (length := part.measure()) > size and len(part.text) > 1:
             part = part._replace(text=part.text[: max(1, len(part.text) * size // length)])
+
+        # Cut at the best gap in the second half: a line break, a sentence's end, or a space. 0 means not found.
         if start + len(part.text) < len(line.text):
             ends = (part.text.rfind(gap, len(part.text) // 2) + 1 for gap in ("\n", ". ", "\u3002", " "))
             part = part._replace(text=part.text[: next(filter(None, ends), None)])
+
         yield part
         start += len(part.text)

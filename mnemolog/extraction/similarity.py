@@ -11,7 +11,9 @@ from numpy.typing import NDArray
 
 from mnemolog.projections.words.content_words import find_content_words
 
+# Most learned sentences begin with "The user", which would make them all look similar.
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
+# A sentence's mean cosine with these is the zero of its scale.
 _UNRELATED_TEXTS = (
     "What time is it?",
     "Hello, how are you?",
@@ -19,7 +21,7 @@ _UNRELATED_TEXTS = (
     "The parcel arrives on Monday.",
 )
 _STEM_LETTERS = 5
-_NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6
+_NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6  # on the scale of `measure_similarities`
 
 Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 """Returns a normalised vector for each text, or None if there is no model now."""
@@ -41,10 +43,14 @@ async def measure_similarities(
     vectors = await embed(claims)
     if vectors is None:
         return None
+
+    # A row for each sentence. The columns are the unrelated texts, and then `texts`.
     matrix = np.asarray(vectors)
     cosines = matrix[: len(sentences)] @ matrix[len(sentences) :].T
-    floor = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
-    return np.asarray((cosines[:, len(_UNRELATED_TEXTS) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps))
+    baseline = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
+    return np.asarray(
+        (cosines[:, len(_UNRELATED_TEXTS) :] - baseline) / np.maximum(1 - baseline, np.finfo(np.float32).eps)
+    )
 
 
 class RelatedPairs(NamedTuple):

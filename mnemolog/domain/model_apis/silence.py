@@ -1,4 +1,7 @@
-"""Tell whether a reply is known to have no text. If no reason shows, its text may be in an unknown field."""
+"""Tell whether a reply is known to have no text. If no reason shows, its text may be in an unknown field.
+
+A reply without words is stored if something explains that, and rejected otherwise, so that no answer is silently lost.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,10 @@ from mnemolog.domain.model_apis.replies import is_chunk
 _TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
 """Such as `tool_calls`, `server_tool_use` or `web_search_call`."""
 _REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
-_END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)
+_END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)  # such as `finish_reason` or `blockReason`
+# Such as `end_turn` or `MAX_TOKENS`.
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
+# The names of fields and events that hold no words, such as `usageMetadata`, `safetyRatings` or `ping`.
 _BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
 _MAX_DEPTH = 4
 
@@ -21,12 +26,14 @@ _MAX_DEPTH = 4
 def explains_silence(metadata: Mapping[str, Any]) -> bool:
     """Tell whether a converted message shows that its model called a tool, only reasoned, was blocked or just ended."""
     parts = _list_parts(metadata)
-    kinds = [_list_kinds(part) for part in parts]
-    if _names_tool([*metadata, *(kind for names in kinds for kind in names)]) or _is_blocked([metadata, *parts]):
+    kinds_by_part = [_list_kinds(part) for part in parts]
+    if _names_tool([*metadata, *(kind for names in kinds_by_part for kind in names)]) or _is_blocked(
+        [metadata, *parts]
+    ):
         return True
     if not parts:
         return _only_ends(metadata)
-    return all(_names_reasoning(names) for names in kinds)
+    return all(_names_reasoning(names) for names in kinds_by_part)
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
@@ -68,9 +75,11 @@ def _may_hold_text(name: str, value: Any) -> bool:
 
 
 def _is_empty(event: Any) -> bool:
+    """Tell whether an event of an unknown format cannot hold words, such as `{"type": "ping"}`."""
     if not isinstance(event, Mapping):
         return not event
     name, payload = open_event(event)
+    # An event without a name is judged by the names of its fields.
     if is_boundary(name) or _BOOKKEEPING.search(name or " ".join(map(str, event))):
         return not payload.get("text")
     return isinstance(delta := payload.get("delta"), Mapping) and _only_ends(delta)
@@ -81,7 +90,10 @@ def _list_parts(metadata: Mapping[str, Any]) -> list[Any]:
 
 
 def _list_kinds(part: Any) -> list[str]:
-    """Return the type and field names that describe a part's content, including nested ones, as in stream events."""
+    """Return the type and field names that describe a part's content, including nested ones, as in stream events.
+
+    `{"type": "block_start", "block": {"type": "thinking"}}` gives "block_start", "block" and "thinking".
+    """
     if not isinstance(part, Mapping):
         return []
     kinds = [] if part.get("type") else [str(name) for name, field in part.items() if field]
@@ -94,6 +106,7 @@ def _list_kinds(part: Any) -> list[str]:
 
 
 def _iterate_fields(holder: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
+    """Yield the name and value of each field, also of nested objects. Lists are not entered."""
     if isinstance(holder, Mapping) and depth < _MAX_DEPTH:
         for name, field in holder.items():
             yield name, field

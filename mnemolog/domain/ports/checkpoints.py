@@ -2,6 +2,9 @@
 
 An offset alone proves nothing: a restored log has the same facts at other offsets, and a log that has lost its end gets
 other facts at the same offsets. So the record before a checkpoint must have the checkpoint's position and command.
+
+A checkpoint's `offset` is the next record to read in the fact topic. Its `position` is in the command topic: all
+commands before it are decided. Its `command` is a digest of the last command's id, or "" if that is unknown.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) ->
     offset = records[-1].offset + 1
     last = next(filter(_has_position, reversed(records)), None)
     if last is None or last.completed < checkpoint.position:
-        return checkpoint._replace(offset=offset)
+        return checkpoint._replace(offset=offset)  # the position never moves backwards
     return Checkpoint(offset, last.completed, digest_command(last.headers["command"]))
 
 
@@ -47,11 +50,15 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether a checkpoint was made from the facts that a partition has now. Raises Unavailable."""
     if checkpoint.offset > await log.end(partition):
         return False
-    before = await read_last_record(log, partition, checkpoint.offset, _has_position)
-    if before is not None and before.completed >= checkpoint.position:
-        has_same_command = checkpoint.command in {"", digest_command(before.headers["command"])}
-        return before.completed == checkpoint.position and has_same_command
-    if before is not None and before.offset == checkpoint.offset - 1:
+
+    # The usual case: the record that gave the checkpoint its position is still there.
+    last_record = await read_last_record(log, partition, checkpoint.offset, _has_position)
+    if last_record is not None and last_record.completed >= checkpoint.position:
+        has_same_command = checkpoint.command in {"", digest_command(last_record.headers["command"])}
+        return last_record.completed == checkpoint.position and has_same_command
+
+    # That record is missing. Compaction explains this only if it has left a gap right before the checkpoint.
+    if last_record is not None and last_record.offset == checkpoint.offset - 1:
         return False
     return checkpoint.position == START or await _was_replaced(log, partition, checkpoint)
 
@@ -64,12 +71,15 @@ async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> boo
     start = checkpoint.offset
     end = await log.end(partition)  # A folder's log may have replaced it just now.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
-        if after := next(filter(_has_position, page), None):
+        if next_record := next(filter(_has_position, page), None):
             try:
-                position = after.completed
+                position = next_record.completed
             except (KeyError, ValueError):  # A corrupt record proves nothing; the next reader reports it.
                 return True
-            starts_same_command = position == checkpoint.position and after.headers.get("index") == "0"
+
+            # The next record must continue from the checkpoint. If it is the first fact of a command that the
+            # checkpoint already covers, the log has the same facts at other offsets.
+            starts_same_command = position == checkpoint.position and next_record.headers.get("index") == "0"
             is_same_epoch = position.epoch == checkpoint.position.epoch
             return is_same_epoch and position >= checkpoint.position and not starts_same_command
         start = page[-1].offset + 1
@@ -80,19 +90,22 @@ async def read_last_record(
     log: Log, partition: int, below: int, is_wanted: Callable[[FactRecord], bool] = lambda _: True
 ) -> FactRecord | None:
     """Return the last wanted record of the fact topic below an offset, searching backwards in growing steps."""
-    reach = _TAIL_OFFSETS
+    window_size = _TAIL_OFFSETS
     last: FactRecord | None = None
     while last is None and below > 0:
-        start = first = max(below - reach, 0)
+        # The log is read only forwards. So scan a window that ends at `below`, and then a larger one before it.
+        start = window_start = max(below - window_size, 0)
         while start < below:
             limit = min(below - start, _PAGE_FACTS)
             page = await log.facts(partition, start, limit)
             last = next((record for record in reversed(page) if record.offset < below and is_wanted(record)), last)
             start = page[-1].offset + 1 if is_full_page(page, limit) else below
-        below = first
-        reach = reach * _TAIL_OFFSETS
+
+        below = window_start
+        window_size = window_size * _TAIL_OFFSETS
     return last
 
 
 def _has_position(record: FactRecord) -> bool:
+    """Tell whether a record has a position in the command topic. A tombstone has none."""
     return record.value is not None
