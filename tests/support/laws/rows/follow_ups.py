@@ -104,7 +104,10 @@ def _ask_with_tool(story, thing, name, tools):
         has_result = turn.messages[-1]["role"] == "tool"
         return _answer(turn, thing) if has_result else call_tool(echo, name, query=f"my {thing.topic}")
 
-    story.take_turn(echo, f"Hello {echo.fact}!", lambda turn: list(turn.stream(ask_model, tools)))
+    # The fact must come from the tool, unless it is pinned. With a budget, even a greeting gets all memories.
+    pins = story.memory.list(**story.name_owner(thing), pinned=True)
+    budget = 1_000 if any(str(thing.fact) in entry.text for entry in pins) else 0
+    story.take_turn(echo, f"Hello {echo.fact}!", lambda turn: list(turn.stream(ask_model, tools)), budget=budget)
     _expect_copy(story, thing)
 
 
