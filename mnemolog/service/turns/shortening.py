@@ -39,6 +39,7 @@ def cut_text(text: str, tokens: int) -> str:
         candidate = keep_ends(text, length)
         if not length or (estimate := count_tokens(candidate, len(candidate))) <= tokens:
             return candidate
+        # Shrink in proportion, and by 2% more, so that the next try is likely to fit.
         length = length * tokens * 49 // (estimate * 50)
 
 
@@ -51,7 +52,10 @@ def keep_ends(text: str, length: int) -> str:
 
 
 def share_tokens(sizes: Sequence[int], tokens: int) -> int:
-    """Return the highest limit for each text at which all fit into `tokens`. Short texts leave more to long ones."""
+    """Return the highest limit for each text at which all fit into `tokens`. Short texts leave more to long ones.
+
+    The sizes 10, 80 and 200 share 100 tokens with a limit of 45: the first keeps its 10, and the others split the rest.
+    """
     for place, size in enumerate(sorted(sizes)):
         if size > (share := tokens // (len(sizes) - place)):
             return share
