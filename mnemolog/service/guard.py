@@ -88,12 +88,14 @@ class Guard:
             fields[refers].append(field)
         is_built_by_server = command.SENDER == "server"
 
+        # First the checks, which raise. `resolve_user` does so for another user's name.
         if fields[Refers.OPERATOR]:
             raise ServiceError(Failure.FORBIDDEN, _FOR_OPERATORS)
         for field in fields[Refers.PERSON]:
             principal.resolve_user(field.value)
         for field in fields[Refers.OWNED]:
             may_be_gone = not must_exist and (is_built_by_server or DELETES[type(command)] is Deletes.ITS_TARGET)
+            # A `ThingTarget` states its kind. Elsewhere the field is named after it: `memory` or `message`.
             kind: Any = getattr(field.model, "kind", field.name)
             await self.require_owner(principal, kind, field.value, may_be_gone=may_be_gone)
         if fields[Refers.SESSION]:
@@ -138,6 +140,7 @@ class Guard:
             other_ids = {*ids} - {row["id"] for row in memories}
             return [*memories, *await self.provenance.read_messages(principal.tenant, other_ids)]
 
+        # `read_sources` takes the slot from an answer's id. This answer has none yet, so make one up in its slot.
         id_in_own_slot = make_id(0, slot_of_command(principal.tenant, "", command) or 0, b"", 0)
         rows = await self.sharing.read_sources(read, {source.id for source in sources}, [id_in_own_slot])
         foreign_ids = {row["id"] for row in rows if row["invoker"] not in {principal.user, SHARED}}

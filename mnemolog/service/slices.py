@@ -27,6 +27,7 @@ async def read_slice(
     """Return the rows that the caller may see, and the total if requested. A `top` of 0 only counts."""
     row_filter, skip, top, with_total = part
     user = ctx.principal.user
+    # A caller who is restricted to one user gets only that user's rows, and none if the filter names another.
     if row_filter is not None and user is not None:
         row_filter = replace(row_filter, invoker=user) if row_filter.invoker in {None, user} else None
     if row_filter is None:

@@ -2,6 +2,8 @@
 
 An API token with a user is exempt unless tokens are confined. That is how DataRobot's programs have been set up, and
 their participants are their customers.
+
+A session *teaches* its participant if memories are extracted from it, because they are stored as that participant's.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class Teaching:
     def __init__(self, queries: StoreQueries, *, confines_tokens: bool) -> None:
         self._queries = queries
         self._confines_tokens = confines_tokens
-        self._warned: set[tuple[str, str]] = set()
+        self._warned: set[tuple[str, str]] = set()  # the (tenant, actor) of each token that has been warned of
 
     async def admit(self, principal: Principal, command: Command) -> None:
         """Raise ServiceError if a command would teach another person. For an exempt token, warn once instead."""
@@ -71,6 +73,7 @@ class Teaching:
         orders_extraction = any(map(_orders_extraction, parts))
         if isinstance(parts[0], commands.NewSession):
             return parts[0].participants if orders_extraction else ()
+
         # An exempt token is only warned of, which is not worth a read for each of its events.
         has_events = not is_exempt and any(isinstance(part, commands.NewEvent | commands.EventChange) for part in parts)
         if not (orders_extraction or has_events):
@@ -83,6 +86,8 @@ class Teaching:
                 noun = "session"
                 raise not_found_error(noun)
             return ()
+
+        # New events teach, too, if the stored session is already set to extract.
         extracts = orders_extraction or "extraction_due" in row or _has_extraction(row["lifecycle_strategies"])
         return row["participants"] if extracts else ()
 

@@ -23,9 +23,12 @@ async def read_added_memory(
 ) -> MemoryRow | None:
     """Return a memory as the command left it. None is returned only for a retry whose memory has been erased."""
     fact = outcome.facts[0]
+    # A new memory (version 0) needs no read, because the command has all its fields.
     row = await read_changed_memory(ports, tenant, fact.subject, outcome) if outcome.repeated or fact.version else None
     if row is not None or outcome.repeated:
         return row
+
+    # The memory is new, or was erased right after this update: build its row from the command.
     owner = command.target.model_dump(include={"agent", "invoker", "key"})
     added = memory.MemoryAdded(**owner, **dump_given(command.parts[0]))
     return cast("MemoryRow", memories.make_row(fact.subject, added, fact.time, fact.version))
@@ -33,10 +36,13 @@ async def read_added_memory(
 
 async def read_changed_memory(ports: Ports, tenant: str, identifier: str, outcome: Accepted) -> MemoryRow | None:
     """Return a memory as a command has left it, or None if it is erased."""
+    # Facts count from 0, and a memory's versions from 1.
     version = max(fact.version for fact in outcome.facts if fact.subject == identifier) + 1
     row = await ports.queries.memory(tenant, identifier)
     if row is None or get_version(row) == version:
         return row
+
+    # Another write has followed. Rebuild the row from the facts up to this version.
     fields: dict[str, Any] = {}
     for fact in (await ports.audits.read_memories(tenant, [identifier])).get(identifier, ())[:version]:
         for change in memories.view(fact):
@@ -51,6 +57,8 @@ async def read_added_messages(
     rows = [await ports.queries.message(tenant, message.message_of(fact.subject)) for fact in outcome.facts]
     if outcome.repeated or all(rows):
         return [row for row in rows if row is not None]
+
+    # Some were erased right after the write: build their rows from the command.
     first_number = _find_first_number(rows, outcome.facts)
     return [
         row or _make_message_row(command.target, part, first_number + index, fact)

@@ -1,6 +1,9 @@
 """Lifecycle strategies of a session: what should happen to it, and when.
 
 They are stored and returned as the caller wrote them. Decisions use only the `Strategy` values in the state.
+
+    {"type": "soft_delete", "trigger": {"ttl": 86400}}
+    {"type": "extract_memories", "trigger": {"eventCount": 50}, "opts": {"softDelete": false}}
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Json, Payload
 from mnemolog.domain.values.times import SECOND
 
-_MAX_SECONDS = 63_072_000
+_MAX_SECONDS = 63_072_000  # two years
 _STRICT = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 StrategyKind = Literal["soft_delete", "extract_memories"]
@@ -99,6 +102,7 @@ def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -
     """Convert strategies from the caller's JSON to the `Strategy` values that the state stores."""
     folded_strategies = []
     for strategy in strategies:
+        # A valid trigger has exactly one setting. That of `never` is True, and becomes the limit 1.
         ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
         hashed = reader.hash("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
@@ -153,6 +157,7 @@ def refusal(
     ):
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
 
+    # `mark` is the hash of a strategy's JSON.
     for fired_type in state.fired if state else ():
         old_hashes = {strategy.mark for strategy in old_strategies if strategy.type == fired_type}
         new_hashes = {strategy.mark for strategy in new_strategies if strategy.type == fired_type}

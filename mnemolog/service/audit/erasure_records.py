@@ -1,4 +1,13 @@
-"""Erasure reports for auditors. An open erasure has a row in the views; a closed one is checked for remains."""
+"""Erasure reports for auditors. An open erasure has a row in the views; a closed one is checked for remains.
+
+The `state` of an erasure is one of these:
+
+- "hiding": a user's erasure is still open.
+- "taking": an owner's erasure is still open, or rows are left after an erasure was closed.
+- "overwriting": no rows are left, but files have remains or could not be checked.
+- "gone": nothing is left.
+- "erased": it is closed, and was not checked. A list reports this.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +28,7 @@ from mnemolog.projections.views import keys
 from mnemolog.service.audit.models import ErasureProgress, Waiting
 from mnemolog.service.erasure.person import ErasablePeople
 
-_CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
+_CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")  # `<timestamp in µs>.<id of an erasure>`
 
 
 class ErasureRecords:
@@ -49,8 +58,10 @@ class ErasureRecords:
 
     async def read_page(self, tenant: str, before: str | None, limit: int) -> tuple[list[ErasureProgress], str | None]:
         """Return the open erasures, then the closed ones, newest first; and the cursor for older ones."""
+        # Only the first page has the open erasures, and they do not count towards `limit`.
         open_rows = [] if before is not None else await self._people.views.list_holds_and_erasures(tenant)
         open_erasures = [_describe_open(row) for row in reversed(open_rows) if row.what == "erasure"]
+
         sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
         after = None if before is None else _parse_cursor(tenant, before)
         page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
@@ -63,22 +74,25 @@ class ErasureRecords:
         erasure_id = parse_id(identifier)
         if erasure_id is None:
             return None
+
+        # The id may be that of a user's open erasure, of an owner's open erasure, or of a closed one.
         partition = partition_of(slot_in(erasure_id), self._partitions)
         row_keys = [keys.person(tenant, erasure_id), keys.owner(tenant, erasure_id), keys.erasure(tenant, erasure_id)]
-        person, owner, closed = await self._store.rows(partition, row_keys)
-        if person is not None and person["what"] == "erasure":
-            for row in await self._people.views.list_holds_and_erasures(tenant, person["user"]):
+        person_row, owner_row, closed_row = await self._store.rows(partition, row_keys)
+        if person_row is not None and person_row["what"] == "erasure":
+            for row in await self._people.views.list_holds_and_erasures(tenant, person_row["user"]):
                 if row.id == erasure_id:
                     return _describe_open(row, reason=await self._people.explain_delay(row))
             return await self.read_progress(tenant, erasure_id)  # It was closed between the two reads.
-        if owner is not None:
+        if owner_row is not None:
             return ErasureProgress(id=erasure_id, kind="owner", time=None, actor=None, things=None, state="taking")
-        if closed is None:
+        if closed_row is None:
             return None
+
         remaining_rows, remains, unseen = await self._receipts.find_remains(tenant, erasure_id)
         places = [*(remain["place"] for remain in remains), *unseen]
         state = "taking" if remaining_rows else "overwriting" if places else "gone"
-        return _describe_closed(closed, left=remaining_rows, places=places, remains=remains, state=state)
+        return _describe_closed(closed_row, left=remaining_rows, places=places, remains=remains, state=state)
 
     async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed receipt for an erasure or entity id, or None if nothing with this id was erased."""
@@ -87,6 +101,7 @@ class ErasureRecords:
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
+    """Return the timestamp and the row key after which a page continues. Raises InvalidQuestion."""
     if (match := _CURSOR.fullmatch(cursor)) is None:
         message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)

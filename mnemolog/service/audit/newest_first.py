@@ -37,15 +37,15 @@ Take = Callable[[int, Sequence[FactRecord]], Awaitable[Sequence[LoggedItem[_T]]]
 
 
 def cursor(places: Sequence[int]) -> str:
-    """Format one offset per partition as a cursor."""
+    """Format one offset per partition as a cursor, such as `120.0.87` for three partitions."""
     return ".".join(map(str, places))
 
 
 def places_of(text: str, partitions: int) -> list[int]:
-    """Parse a cursor. Raises InvalidQuestion if it is invalid."""
+    """Parse a cursor into one offset per partition; "start" gives zeros. Raises InvalidQuestion if it is invalid."""
     if text == "start":
         return [0] * partitions
-    places = [int(reader) for reader in text.split(".")] if _CURSOR.fullmatch(text) else []
+    places = [int(offset) for offset in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
         message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)
@@ -76,14 +76,17 @@ async def newest_first(
         _ReverseReader(log, store, tenant, partition, place, take, first_read_size)
         for partition, place in enumerate(places)
     ]
+
     items: list[LoggedItem[_T]] = []
     while len(items) < limit:
+        # The newest item is known only when every partition has one buffered, or is exhausted.
         while (empty_readers := [reader for reader in readers if reader.needs_read]) and sum(
             reader.records_read for reader in readers
         ) < _MAX_PAGE_RECORDS:
             await min(empty_readers, key=lambda reader: reader.records_read).read()
         if any(reader.needs_read for reader in readers):
-            break  # other partitions must be read to find the next item
+            break  # the page has used up its reads
+
         newest = max(
             (reader for reader in readers if reader.buffered), key=lambda reader: reader.buffered[0].time, default=None
         )
@@ -101,11 +104,11 @@ class _ReverseReader(Generic[_T]):
     ) -> None:
         self._log = log
         self._partition = partition
-        self._place = place
+        self._place = place  # the records below this offset are unread; 0 once the partition is exhausted
         self._take = take
         self._store = store
         self._list = fact_lists.of_tenant(tenant)
-        self._size = size
+        self._size = size  # the number of records for the next read
         self.records_read = 0
         self.buffered: deque[LoggedItem[_T]] = deque()
 
@@ -128,6 +131,7 @@ class _ReverseReader(Generic[_T]):
         while page := await read_at(self._log, self._partition, unread):
             self.buffered.extendleft(await self._take(self._partition, page))
             unread = [offset for offset in unread if offset > page[-1].offset]
+
         self.records_read += len(offsets)
         self._place = offsets[0] if len(offsets) == self._size else 0
         # The batch size doubles, so that a selective filter does not cause many small reads.

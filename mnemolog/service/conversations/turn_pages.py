@@ -5,6 +5,9 @@
 2. No index leads from a question to its replies, so a page looks ahead for them. A reply that is stored more than
    `MOST_DISTANCE` messages after its question therefore stays where it was stored.
 3. The cursor of a reply has its question's place and its own. It thus outlasts the erasure of either.
+
+A *place* is a message's timestamp and id, by which it is stored. Messages stored as Q1, Q2, A2, A1 are listed as Q1,
+A1, Q2, A2, because the position of A1 is (place of Q1, place of A1).
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from mnemolog.service.paging import ROWS_AT_ONCE, exceeds_page, measure_row, par
 
 MOST_DISTANCE = 500
 _SEPARATOR = "_"
-_AFTER_ALL_IDS = "g"
+_AFTER_ALL_IDS = "g"  # sorts after every hexadecimal id, as "" sorts before them
 
 
 class _Position(NamedTuple):
@@ -29,7 +32,7 @@ class _Position(NamedTuple):
     place: PageEnd
 
     def format(self) -> str:
-        """Return the cursor that continues after this position."""
+        """Return the cursor that continues after this position: `<anchor>_<place>`, or just one if they are equal."""
         return _SEPARATOR.join(f"{place.created}.{place.id}" for place in dict.fromkeys(self))
 
 
@@ -72,8 +75,8 @@ class TurnPager:
             if last and row["number"] > last["number"] + MOST_DISTANCE:
                 break
             position = await self._locate(row)
-            is_due = last is None or position.anchor <= _get_place(last)
-            if is_due and self._keep(row) and (after is None or position > after):
+            may_be_on_page = last is None or position.anchor <= _get_place(last)
+            if may_be_on_page and self._keep(row) and (after is None or position > after):
                 found[position] = row
                 size += measure_row(row)
                 if last is None and exceeds_page(len(found), size, limit):
@@ -125,6 +128,7 @@ class TurnPager:
             after = _get_place(rows[-1])
 
     async def _locate(self, row: MessageRow) -> _Position:
+        """Return where a message is listed: under the question that it names, if that is near enough, or by itself."""
         place = _get_place(row)
         if row["role"] != "USER" and "question" in row and (question := await self._find_question(row["question"])):
             anchor, number = question
@@ -133,6 +137,7 @@ class TurnPager:
         return _Position(place, place)
 
     async def _find_question(self, identifier: str) -> tuple[PageEnd, int] | None:
+        """Return the place and the number of a question of this conversation, or None."""
         if identifier not in self._questions:
             row = await self._queries.message(self._tenant, identifier)
             # A publisher may name any id.
@@ -142,6 +147,7 @@ class TurnPager:
 
 
 def _parse_position(cursor: str | None) -> _Position | None:
+    """Parse a cursor from `_Position.format`. Raises ServiceError if it is malformed."""
     if cursor is None:
         return None
 

@@ -2,6 +2,8 @@
 
 A session in another user's space is imported into that space if it exists locally. Otherwise a placeholder space is
 created, owned by the caller.
+
+An imported entity gets a new local id, and is recognised by its *fingerprint*: the bits that both ids share (`ids.py`).
 """
 
 from __future__ import annotations
@@ -42,10 +44,10 @@ class SpacePlanner:
         self._export = export
         self._plan = plan
         self._id_maker = IdMaker(ports.clock())
-        self._stored_spaces: dict[int, str] = {}
-        self._stored_sessions: dict[int, tuple[str, str]] = {}
-        self._targets: dict[str, InSpace | None] = {}
-        self._new_sessions: dict[str, tuple[InSpace, str]] = {}
+        self._stored_spaces: dict[int, str] = {}  # the local id, by fingerprint
+        self._stored_sessions: dict[int, tuple[str, str]] = {}  # the local (space id, session id), by fingerprint
+        self._targets: dict[str, InSpace | None] = {}  # by exported id; None if the space cannot be used
+        self._new_sessions: dict[str, tuple[InSpace, str]] = {}  # (space, local id), by exported id
 
     async def plan(self, directory: Directory) -> None:
         """Add the writes to the plan."""
@@ -59,10 +61,12 @@ class SpacePlanner:
         """Find the export's spaces and sessions that exist locally, including soft-deleted ones."""
         export, tenant, finder = self._export, self._ctx.tenant, self._ports.people.finder
         await directory.read_spaces()
+
         exported_spaces = [*(row.id for row in export.spaces), *(row.space for row in export.sessions if row.space)]
         for identifier in sorted(directory.spaces.find(exported_spaces)):
             if await finder.find_space(tenant, "space", identifier):
                 self._stored_spaces[get_fingerprint(identifier)] = identifier
+
         for identifier in sorted(directory.sessions.find(row.id for row in export.sessions)):
             if space := await finder.find_space(tenant, "session", identifier):
                 self._stored_sessions[get_fingerprint(identifier)] = space, identifier
@@ -89,10 +93,12 @@ class SpacePlanner:
         self._targets[row.id] = target if is_valid else None
 
     async def _locate_space(self, identifier: str) -> InSpace | None:
+        """Return a local space as a command's target, or None if the caller cannot read it."""
         row = await self._ports.queries.space(self._ctx.tenant, self._ctx.principal.user, identifier)
         return InSpace(space=identifier, user=row["user"]) if row else None
 
     async def _find_target(self, exported: str) -> InSpace | None:
+        """Return the local space for a session's exported space id. If there is none, plan a placeholder space."""
         if exported not in self._targets:
             self._targets[exported] = await self._locate_space(exported)
             if self._targets[exported] is None:
@@ -166,6 +172,7 @@ class SpacePlanner:
         return (target, identifier) if self._add_write(target, identifier, facts, label, "sessions") else None
 
     def _plan_event(self, target: InSpace, session: str, row: ExportedEvent, label: str) -> None:
+        """Plan an event with its earlier versions. Unlike a session's changes, each version has all values."""
         values: Json = {"change": "event", "sequence": row.sequence}
         facts = []
         for change in self._list_changes(row, _EVENT_FIELDS, label):
@@ -177,6 +184,7 @@ class SpacePlanner:
         self._add_write(target, session, facts, label, "events")
 
     def _rename(self, name: object) -> object:
+        """Replace the exported user's name by the name under which they are imported."""
         return self._user if name == self._export.user else name
 
     def _list_changes(

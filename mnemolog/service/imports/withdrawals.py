@@ -33,13 +33,15 @@ class WithdrawalFinder:
         if exported.withdrawn == bool(stored.get("withdrawn")):
             return None
 
-        source_undo = exported.undo or exported.group
+        source_undo = exported.undo or exported.group  # without an exported undo, one is derived from the conversation
         last_undo = stored.get("undo") or ""
         if exported.withdrawn:
-            unmarked = ids.translate_undo_unmarked(source_undo)
-            is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in (source_undo, unmarked)}
-            is_allowed = is_allowed and stored["id"] not in await self._list_changed(unmarked)
+            # Do not withdraw it again if this undo was reversed here, or was imported by a release up to 0.6.0.
+            legacy_undo = ids.translate_undo_unmarked(source_undo)
+            is_allowed = last_undo not in {name_reversal(self._tenant, name) for name in (source_undo, legacy_undo)}
+            is_allowed = is_allowed and stored["id"] not in await self._list_changed(legacy_undo)
         else:
+            # Only an imported withdrawal may be taken back (rule 2).
             is_allowed = exported.undo is not None and await self._is_imported(last_undo, stored)
 
         undo = ids.translate_undo(source_undo)
@@ -51,6 +53,7 @@ class WithdrawalFinder:
         """Return the imported answers to a question that were said before its first answer in the export."""
         rows = await read_answers(self._ports, self._tenant, question)
         said_at = from_text(answer.created)
+        # `said` is the original time, which an imported message has beside the time of its storing.
         return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
 
     async def _is_imported(self, undo: str, stored: MessageRow) -> bool:
@@ -61,6 +64,7 @@ class WithdrawalFinder:
         return "said" in stored and undone_at <= stored["created"] + _ARRIVAL_MICROSECONDS
 
     async def _list_changed(self, undo: str) -> set[str]:
+        """Return the ids of the messages that a local undo has changed. Cached, since many messages share an undo."""
         if undo not in self._changed_ids:
             _, messages = await self._ports.provenance.find_undone(self._tenant, undo)
             self._changed_ids[undo] = {row["id"] for row in messages}

@@ -39,6 +39,7 @@ class ClaimChecker:
             return sentence
 
         row = piece.get_row(claim.number)
+        # A wish or a retraction counts only if the model confirms it from the words that the user has typed.
         may_be_wish = claim.kind == "wish" and self.pins and not is_imported(row)
         if may_be_wish or claim.kind == "retraction":
             typed = extract_typed(extract_speech(row), sentence.text)
@@ -47,6 +48,7 @@ class ClaimChecker:
                 return ExtractedSentence(sentence.text, [claim.number], kind=claim.kind)
             return sentence  # It may be pasted, so the checks by words decide.
 
+        # The checks by words have dropped the sentence, or cite other lines. A trusted model overrules them.
         is_disputed = sentence.dropped or claim.number not in sentence.cites
         if is_disputed and await self.controls.is_trusted(self.meter):
             return ExtractedSentence(sentence.text, sorted({*sentence.cites, claim.number}))
