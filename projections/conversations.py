@@ -68,10 +68,12 @@ async def count_erased_after(selection: OwnedRows, message: MessageRow, later: S
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
     next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
     next_numbers += [row["number"] + 1 for row in (message, *later)]
+    # Messages are numbered consecutively, so each later number without a message was erased.
     return max(next_numbers) - message["number"] - 1 - len(later)
 
 
 async def _read_conversation(selection: OwnedRows, row: Row) -> ConversationSpan | None:
+    """Return a conversation's first and last visible message and their count, or None if it has none."""
     owner = row["agent"], row["invoker"]
     partition = partition_of(slot_of(selection.tenant, *owner), selection.partitions)
     index = keys.by_name("messages", selection.tenant, "group", row["group"], *owner)

@@ -32,7 +32,11 @@ _STEP_ROWS = 500
 
 @dataclass(frozen=True, slots=True)
 class SelectedMemories:
-    """The memories that a filter selects at the time `now` (µs)."""
+    """The memories that a filter selects at the time `now` (µs).
+
+    `wanted.retired` has three values: False selects current memories, True retired ones, and None both. A memory is
+    *overdue* if it has expired, but is still in the current indexes.
+    """
 
     store: Store
     partitions: int
@@ -44,9 +48,12 @@ class SelectedMemories:
         """Return rows by time of creation, then id."""
         if self.wanted.pinned is None:
             return await self._read_page(skip, limit, after)
+
         end = None if limit is None else skip + limit
         if self.wanted.pinned and self.wanted.invoker is not None:
             return self._sort(await self._read_pinned(self.wanted.invoker), after)[skip:end]
+
+        # No index serves this filter, so pages are read and filtered until there are enough rows.
         rows: list[Row] = []
         while (end is None or len(rows) < end) and (batch := await self._read_page(0, _STEP_ROWS, after)):
             rows += [row for row in batch if row.get("pinned", False) == self.wanted.pinned]
@@ -60,9 +67,11 @@ class SelectedMemories:
             for slot in slots
         ]
         rows = await read_visible_rows(self.store, self.tenant, sources)
+        # None differs from both True and False, and so keeps every row.
         return [row for row in rows if self.wanted.retired != is_current(row, self.now)]
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
+        """Return a page without regard to `wanted.pinned`."""
         selection = await self._select("memories")
         end = None if limit is None else skip + limit
 
@@ -78,6 +87,7 @@ class SelectedMemories:
             rows = await selection.page(0, None if end is None else end + len(overdue), after)
             return [row for row in rows if is_current(row, self.now)][skip:end]
 
+        # The retired index is merged with the overdue rows or, if both kinds are wanted, with the whole current index.
         if self.wanted.retired:
             rows = await self._find_overdue(selection)
         else:
@@ -96,9 +106,12 @@ class SelectedMemories:
         """Count the rows."""
         if self.wanted.pinned is not None:
             return len(await self.page(0, None, None))
+
         selection = await self._select("memories")
         if self.wanted.retired is False:
             return await selection.count() - len(await self._find_overdue(selection))
+
+        # Of the current indexes, only the overdue rows count as retired.
         unmoved_count = len(await self._find_overdue(selection)) if self.wanted.retired else await selection.count()
         return unmoved_count + await (await self._select("retired")).count()
 
@@ -126,6 +139,7 @@ class SelectedMemories:
         ]
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:
+        """Return all of the tenant's overdue rows in a partition, by reading the expiry index backwards from now."""
         page = await self.store.page(
             partition, keys.expiry_index(self.tenant), newest_first=True, after=(self.now + 1, "")
         )

@@ -21,10 +21,12 @@ if TYPE_CHECKING:
 
 INPUTS = ("input_ids", "attention_mask")
 _HEADS, _EPSILON = 12, 1e-12
+"""The number of attention heads, and the epsilon of layer normalisation. The weights reveal neither."""
 PRODUCER = "mnemolog"
 RUNTIME = "com.microsoft"
 """The domain of ONNX Runtime's own operators."""
 _VERSIONS = {"": 17, RUNTIME: 1}
+"""The version of each domain's operator set. "" is ONNX's standard domain."""
 _IR_VERSION = 9
 
 
@@ -104,6 +106,8 @@ def _add_embeddings(graph: _Graph) -> str:
     zero = graph.number(0)
     one = graph.number(1)
     two = graph.number(2)
+
+    # The inputs of Slice are data, start, end and axis. "input_ids" has the shape (texts, tokens).
     token_count = graph.node("Slice", graph.node("Shape", "input_ids"), one, two)
     positions = graph.node("Slice", graph.weight("embeddings.position_embeddings.weight"), zero, token_count, zero)
     segment = graph.node("Gather", graph.weight("embeddings.token_type_embeddings.weight"), zero)
@@ -117,12 +121,14 @@ def _add_layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
     attended = graph.node("Attention", hidden, *projections, mask, domain=RUNTIME, num_heads=_HEADS)
     attended = graph.linear(f"{name}.attention.output", attended)
     hidden = graph.add_layer_norm(f"{name}.attention.output", graph.node("Add", attended, hidden))
+
     inner = graph.node("Gelu", graph.linear(f"{name}.intermediate", hidden), domain=RUNTIME)
     return graph.add_layer_norm(f"{name}.output", graph.node("Add", graph.linear(f"{name}.output", inner), hidden))
 
 
 def _add_pooling(graph: _Graph, hidden: str) -> None:
     """Add the sum over all tokens except padding, scaled to length 1, which has the direction of their mean."""
+    # The mask as (texts, 1, tokens), times the states as (texts, tokens, width), is the masked sum.
     mask = graph.node("Unsqueeze", graph.node("Cast", "attention_mask", to=TensorProto.FLOAT), graph.number(1))
     total = graph.node("Squeeze", graph.node("MatMul", mask, hidden), graph.number(1))
     graph.node("LpNormalization", total, output="vectors", axis=-1, p=2)

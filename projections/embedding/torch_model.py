@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger(__name__)
 _CHARACTERS_A_TOKEN = 4
+"""A rough mean, used only to size batches."""
 _UNLIMITED_TOKENS = 1_000_000
+"""A reported limit above this stands for no limit."""
 _DEFAULT_WINDOW_TOKENS = 512
 """The window used for a model that accepts any number of tokens."""
 
@@ -137,9 +139,9 @@ class SentenceTransformerEmbedder:
             with self._turns:
                 vectors.update(zip(batch, self._encode(batch), strict=True))
 
-        rows = iter(self._forward([window for parts in windows.values() for window in parts]))
-        for text, parts in windows.items():
-            vectors[text] = normalise_vector(np.mean([next(rows) for _ in parts], axis=0))
+        window_vectors = iter(self._forward([window for text_windows in windows.values() for window in text_windows]))
+        for text, text_windows in windows.items():
+            vectors[text] = normalise_vector(np.mean([next(window_vectors) for _ in text_windows], axis=0))
 
         return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
 
@@ -163,11 +165,14 @@ class SentenceTransformerEmbedder:
             return_overflowing_tokens=True,
         )
 
-        owners = tokens.pop("overflow_to_sample_mapping")
-        parts: dict[str, list[dict[str, list[int]]]] = {}
-        for row, owner in enumerate(owners):
-            parts.setdefault(texts[owner], []).append({field: values[row] for field, values in tokens.items()})
-        return {text: windows for text, windows in parts.items() if len(windows) > 1}
+        # The tokenizer returns one row per window, and the index of the text that each came from.
+        text_indexes = tokens.pop("overflow_to_sample_mapping")
+        windows_by_text: dict[str, list[dict[str, list[int]]]] = {}
+        for row, text_index in enumerate(text_indexes):
+            windows_by_text.setdefault(texts[text_index], []).append(
+                {field: values[row] for field, values in tokens.items()}
+            )
+        return {text: windows for text, windows in windows_by_text.items() if len(windows) > 1}
 
     def _forward(self, windows: list[dict[str, list[int]]]) -> Matrix:
         """Return the normalised vector of each window, in order."""

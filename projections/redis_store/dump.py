@@ -36,6 +36,7 @@ class RedisDump:
             stored = parse_checkpoint(text)
             if not isinstance(stored, str):
                 return None if stored == DISCARDED else stored
+            # A text names the version of the views that the partition has moved to.
             self._versions.follow(partition, stored)
         return None
 
@@ -55,10 +56,16 @@ class RedisDump:
         async for keys in self._scan_keys(prefix, None if only is None else [layout.index(name) for name in only]):
             index_names = [key.removeprefix(prefix.encode()).decode() for key in keys]
             range_commands = (("ZRANGE", key, 0, _STEP_ITEMS - 1, "WITHSCORES") for key in keys)
-            scores, *pages = await self._redis.ask(("ZMSCORE", layout.directory, *index_names), *range_commands)
-            for name, score, page in zip(index_names, scores, pages, strict=True):
-                if page or score is not None:
-                    yield StoredIndex(name, *await self._digest_index(layout, name, page), listed=score == b"0")
+            # The directory is a sorted set of all index names, each with the score 0.
+            directory_scores, *first_pages = await self._redis.ask(
+                ("ZMSCORE", layout.directory, *index_names), *range_commands
+            )
+            for name, directory_score, first_page in zip(index_names, directory_scores, first_pages, strict=True):
+                if first_page or directory_score is not None:
+                    yield StoredIndex(
+                        name, *await self._digest_index(layout, name, first_page), listed=directory_score == b"0"
+                    )
+
         if only is None:
             async for name in self._find_dangling_names(layout):
                 yield StoredIndex(name, 0, 0)
@@ -71,8 +78,10 @@ class RedisDump:
         first_pages = await self._redis.ask(
             *(("LRANGE", layout.offsets(name), 0, _SHORT_LIST_OFFSETS) for name, _ in expected)
         )
+
         for (name, offsets), first_page in zip(expected, first_pages, strict=True):
             if missing := set(offsets).difference(map(int, first_page)):
+                # The list may be longer than its first page. The script's reply begins with the checkpoint.
                 keys = [layout.checkpoint, layout.offsets(name)]
                 _, *pages = await self._redis.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
                 if missing.difference(int(offset) for page in pages for offset in page):
@@ -86,6 +95,7 @@ class RedisDump:
     async def _digest_index(self, layout: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
         stem = stem_of(index)
+        # WITHSCORES gives [member, score, member, score, ...].
         members = page[::2]
         scores = page[1::2]
         digest = size = 0
@@ -122,6 +132,7 @@ class RedisDump:
             last = page[-1]
 
     async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
+        """Yield pages of Redis keys: those in `only`, which need not exist, or else all with the prefix."""
         if only is not None:
             for start in range(0, len(only), _STEP_ITEMS):
                 yield [key.encode() for key in only[start : start + _STEP_ITEMS]]

@@ -31,6 +31,7 @@ from mnemolog.projections.views import VERSION
 from mnemolog.projections.views.keys import find_searched_kind
 
 _MAX_COMMAND_ARGUMENTS = 1000
+"""This must be even, or `_split` would separate the pairs of MSET and ZADD."""
 LAST_UNMARKED_RELEASE = 8
 """Up to this `views.VERSION`, all releases used the same keys."""
 
@@ -54,7 +55,7 @@ class PartitionKeys:
 
     @cached_property
     def prefix(self) -> str:
-        """The common prefix of all keys."""
+        """The common prefix of all keys, such as "mnemolog:v9:1:{p0}:"."""
         return f"{name_release(self.app, self.release)}:{self.version}:{{p{self.partition}}}:"
 
     @property
@@ -106,6 +107,7 @@ class _Row:
     fields: dict[str, Any] | None
     places: Places
     before: Places
+    """The row's places before the batch."""
 
 
 class Plan:
@@ -121,6 +123,8 @@ class Plan:
             else:
                 _fold(self._rows[op.key], op)
 
+        # The net changes by index: the members to remove, their scores (whose blocks must go), and the arguments of
+        # ZADD, in which each member follows its Redis score of 0.
         self._leaving: dict[str, list[bytes]] = defaultdict(list)
         self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
@@ -144,15 +148,15 @@ class Plan:
     def commands(self, names: PartitionKeys, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
         """Yield the Redis commands. `sizes` has the current size of each `shrinking` index."""
         prefix = names.rows
-        dropped = list[str]()
-        written = list[str | bytes]()
+        dropped_keys = list[str]()
+        keys_and_values = list[str | bytes]()
         for key, row in self._rows.items():
             if row.fields is None:
-                dropped.append(prefix + key)
+                dropped_keys.append(prefix + key)
             else:
-                written += (prefix + key, pack_row(key, row.fields, row.places))
-        yield from _split(("UNLINK",), dropped)
-        yield from _split(("MSET",), written)
+                keys_and_values += (prefix + key, pack_row(key, row.fields, row.places))
+        yield from _split(("UNLINK",), dropped_keys)
+        yield from _split(("MSET",), keys_and_values)
 
         if self._vacated:  # In a script, because a block may be added until the transaction runs.
             scores = map(" ".join, self._vacated.values())

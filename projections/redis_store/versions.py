@@ -41,7 +41,9 @@ from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.views import VERSION
 
 SECONDS = 30.0
+"""How long a lease lasts without a renewal."""
 _RENEWALS = 3
+"""How often it is renewed within that time, so that one failed renewal does not lose it."""
 
 _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2]) or 0")
 """KEYS lease; ARGV owner, duration in ms from now -> 1 if the owner still has it."""
@@ -123,6 +125,12 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
     """Parse a stored checkpoint. Raises Unavailable if a later release has written it.
 
     Return None if there is none, or the name of the version that the partition has moved to.
+
+    The stored forms are:
+
+        42 v9 3fa85f64@7 0:17    offset, `VERSION`, filling (which skips offset 7), command position
+        moved 2                  the partition has moved to version 2
+        -1 0:0                   `DISCARDED`; an earlier release's checkpoint is read as this, too
     """
     if text is None:
         return None
@@ -229,6 +237,7 @@ class RedisVersions:
             old_checkpoint, new_checkpoint = map(parse_checkpoint, texts)
 
             if old_checkpoint == new:
+                # An earlier attempt has already moved the partition.
                 await link.ask(("UNWATCH",))
                 return True
             if (
@@ -282,6 +291,7 @@ async def discard(link: Link, names: PartitionKeys) -> None:
     """Mark a partition's views as discarded. Nothing is done if they are lost, or have moved to another version."""
     _, text = await link.ask(("WATCH", names.checkpoint), ("GET", names.checkpoint))
     has_views = isinstance(parse_checkpoint(text), Checkpoint)
+    # An empty transaction only ends the WATCH.
     await link.transaction([("SET", names.checkpoint, text_of(DISCARDED))] if has_views else [])
 
 

@@ -58,15 +58,19 @@ class Freshness:
         """
         index = keys.index("changed", *scope)
         checkpoint = await self._vectors.checkpoint(partition) or 0
+
+        # Scores are fact offsets. One extra entry shows whether the page has all changes since the checkpoint.
         for limit in (_USUAL_LOOKUPS, _MOST_LOOKUPS):
             entries = await self._store.page(partition, index, limit=limit + 1, newest_first=True)
             if sum(offset >= checkpoint for offset, _, _ in entries) <= limit:
-                fresh = [row for offset, _, row in entries if checkpoint <= offset < before]
-                if missing := await self._find_missing(scope, vector, fresh):
+                changed_rows = [row for offset, _, row in entries if checkpoint <= offset < before]
+                if missing := await self._find_missing(scope, vector, changed_rows):
                     # A memory may have been changed or deleted since it was read, in the index, too.
                     rows = await self._store.rows(partition, [key for _, key, row in entries if row["id"] in missing])
                     return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
                 return 0
+
+        # There are too many to look up, so all of them count as missing.
         return await self._count_behind(partition, index, checkpoint)
 
     async def _find_missing(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> dict[str, int]:
@@ -78,12 +82,13 @@ class Freshness:
 
     async def _count_behind(self, partition: int, index: str, checkpoint: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""
+        # The caller has already seen more than this many.
         low = _MOST_LOOKUPS
         high = await self._store.count(partition, index)
         while low < high:
             middle = (low + high) // 2
-            entry = await self._store.page(partition, index, skip=middle, limit=1, newest_first=True)
-            if entry and entry[0][0] >= checkpoint:
+            page = await self._store.page(partition, index, skip=middle, limit=1, newest_first=True)
+            if page and page[0][0] >= checkpoint:
                 low = middle + 1
             else:
                 high = middle

@@ -53,6 +53,7 @@ from mnemolog.projections.views import keys as names
 _log = logging.getLogger(__name__)
 BATCH = 256
 _CHECKPOINT_FACTS = 1_000
+"""After this many facts that change no memory, the checkpoint is stored anyway."""
 _BATCH_CHARACTERS = EMBEDDED
 """Characters of all texts in a batch, unless a single text is longer. Embedding them takes less than a second."""
 _FRAME_BYTES = 300
@@ -72,6 +73,7 @@ _LOOKAHEAD_PAUSE_SECONDS = 0.2
 """The interval between lookaheads while a batch is being embedded, in seconds."""
 
 Between = Callable[[], Awaitable[None]]
+"""A callback between two steps of embedding, which gives lookaheads their turn."""
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """A metrics callback, called with the records of a batch and its duration in seconds."""
 SelectMessages = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
@@ -144,6 +146,7 @@ class Indexer:
         self.offset = -1
         """Where the next batch begins."""
         self.failed = 0
+        """How many texts could not be embedded."""
         self.behind = 0
         """The lag after the last batch, in facts."""
         self._stored = self._reached = Checkpoint(-1)
@@ -157,6 +160,7 @@ class Indexer:
         self._removed_ids: set[str] = set()
         """Memories removed while the current batch is being embedded."""
         self._is_full = False
+        """Whether the index has refused a write for lack of space, and has accepted none since."""
         self._removals_offset = 0
         """Up to where removals were applied while the next batch could not be."""
 
@@ -263,9 +267,9 @@ class Indexer:
         """Return the ids that these records remove, without the messages that the index will never have."""
         if self._select_messages is None or not removed_ids:
             return sorted(removed_ids)
-        _, messages = changes([record for record in records if not _is_about_memory(record)])
-        selected = await self._select_messages(sorted(messages)) if messages else ()
-        return sorted((removed_ids - messages).union(selected))
+        _, message_ids = changes([record for record in records if not _is_about_memory(record)])
+        selected_ids = await self._select_messages(sorted(message_ids)) if message_ids else ()
+        return sorted((removed_ids - message_ids).union(selected_ids))
 
     async def _has_only_markers(self, start: int, end: int) -> bool:
         """Return whether no record is left from `start` on.
@@ -308,9 +312,9 @@ class Indexer:
         offset = max(self.offset, self._removals_offset)
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
             _, removed_ids = changes(records)
-            if removed_ids and (stored := await self._vectors.find_stored(sorted(removed_ids))):
+            if removed_ids and (stored_ids := await self._vectors.find_stored(sorted(removed_ids))):
                 with suppress(IndexFull):  # The points are deleted, and get their tombstones with their own batch.
-                    await self._vectors.apply(self._partition, (), stored, self._stored)
+                    await self._vectors.apply(self._partition, (), stored_ids, self._stored)
             offset = records[-1].offset + 1
             self._removals_offset = min(offset, end)
 
@@ -389,20 +393,20 @@ class Indexer:
 
         `between` is called between steps. Returns None if the work was stopped.
         """
-        rest = sorted(texts, key=lambda text: -len(text.text))
+        remaining_texts = sorted(texts, key=lambda text: -len(text.text))
         points: list[Point] = []
-        while rest:
+        while remaining_texts:
             allowance = self._budget.texts()
             if allowance < 1:
                 return None
 
-            sub_batch = take_within(rest[:allowance], _SUB_BATCH_CHARACTERS, lambda text: len(text.text))
-            rest = rest[len(sub_batch) :]
+            sub_batch = take_within(remaining_texts[:allowance], _SUB_BATCH_CHARACTERS, lambda text: len(text.text))
+            remaining_texts = remaining_texts[len(sub_batch) :]
             new_points = await self._embed_sub_batch(sub_batch, between)
             if new_points is None:
                 return None
             points += new_points
-            if rest and between is not None:
+            if remaining_texts and between is not None:
                 await between()
         return points
 

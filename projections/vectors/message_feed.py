@@ -125,9 +125,12 @@ class _Backlog:
     def __init__(self, start: Checkpoint) -> None:
         self.queue = deque[_Message]()
         self.queued_to = start
+        """The checkpoint up to which messages were queued. It falls behind `counted_to` when the queue is full."""
         self.counted_to = start.offset
+        """The offset up to which the log was read."""
         self.has_grown = asyncio.Event()
         self._unqueued = 0
+        """The number of messages between these two."""
 
     @property
     def size(self) -> int:
@@ -152,6 +155,7 @@ class _Backlog:
         if counted:
             self._enqueue(counted)
         if len(counted) < len(records):
+            # The page reaches beyond `counted_to`, so nothing before that is left to queue.
             self.queued_to = self.queued_to._replace(offset=self.counted_to)
 
         self._unqueued -= sum(map(_adds_message, counted))
@@ -214,6 +218,7 @@ class MessageFeed:
         self._saved_offset = start.offset
 
     async def _count_messages(self) -> None:
+        """Follow the end of the log, and add its messages to the backlog, until cancelled."""
         backlog = self._backlog
         while True:
             records = await self._retry(lambda: self._tail_log.facts(self._partition, backlog.counted_to, _PAGE_FACTS))
@@ -249,9 +254,10 @@ class MessageFeed:
         return True
 
     async def _embed_batch(self) -> None:
+        """Embed the first queued messages that the `Indexer` has passed, or wait briefly for a fuller batch."""
         queue = self._backlog.queue
-        indexed = self._get_indexed()
-        ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed]
+        indexed_offset = self._get_indexed()
+        ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed_offset]
         batch = take_within(ready, _BATCH_BYTES, lambda message: message.size)
         has_room = len(batch) == len(ready) < BATCH_MESSAGES
         if not batch or (has_room and time.monotonic() < self._next_batch):
@@ -261,6 +267,7 @@ class MessageFeed:
         self._next_batch = time.monotonic() + _BATCH_INTERVAL_SECONDS
         await self._embedder.embed(self._partition, batch)
         await self._save(batch[-1].checkpoint)
+        # Messages leave the queue only now, so that a failed batch is retried.
         for _ in batch:
             queue.popleft()
 
@@ -269,15 +276,17 @@ class MessageFeed:
         self._saved_offset = checkpoint.offset
 
     async def _retry(self, attempt: Callable[[], Awaitable[_T]]) -> _T:
-        trouble = ""
+        """Repeat an attempt for as long as it raises Unavailable. An error is not logged twice in a row."""
+        last_error = ""
         while True:
             try:
                 return await attempt()
             except Unavailable as error:
-                if trouble != str(error):
+                if last_error != str(error):
                     _log.warning("partition %d: embedding messages is delayed: %s; retrying", self._partition, error)
-                trouble = str(error)
+                last_error = str(error)
 
+            # The index may have been lost in the outage, so the next step reads its checkpoint.
             self._next_check = 0.0
             await asyncio.sleep(_RETRY_SECONDS)
 

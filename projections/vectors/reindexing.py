@@ -30,6 +30,7 @@ from mnemolog.projections.vectors.indexer import Indexer, changes
 from mnemolog.projections.views import keys
 
 _SAMPLES = 25
+"""The most memories that are sampled in each partition."""
 _PAGE_FACTS = 250
 _TOP = 10
 
@@ -89,6 +90,7 @@ class Reindexer:
         self._on_progress = on_progress
         self._random = random.Random(seed)  # noqa: S311 -- it draws samples
         self._filled = [0] * partitions
+        """By partition, the offset up to which `fill` has indexed."""
 
     async def fill(self, index: Index) -> None:
         """Index every partition up to the end that its views have now."""
@@ -114,16 +116,17 @@ class Reindexer:
         samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
         new_finds = 0
         old_finds = 0
-        common = 0.0
+        overlap_sum = 0.0
+
         for number, sample in enumerate(samples):
             new_hits = await _search_sample(new, sample)
             new_finds += await self._is_found(new_hits, sample)
             if old is not None:
                 old_hits = await _search_sample(old, sample)
                 old_finds += await self._is_found(old_hits, sample)
-                common += len({hit.id for hit in new_hits} & {hit.id for hit in old_hits}) / max(len(old_hits), 1)
+                overlap_sum += len({hit.id for hit in new_hits} & {hit.id for hit in old_hits}) / max(len(old_hits), 1)
             self._on_progress("compare", number + 1, len(samples))
-        return IndexComparison(len(samples), old_finds if old else None, new_finds, common / max(len(samples), 1))
+        return IndexComparison(len(samples), old_finds if old else None, new_finds, overlap_sum / max(len(samples), 1))
 
     async def _read_view_offset(self, partition: int) -> int:
         checkpoint = await self._store.read_checkpoint(partition)
@@ -142,11 +145,13 @@ class Reindexer:
     async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
         """Return memories from the whole range that was indexed, whose texts have not changed since."""
         end = self._filled[partition]
+        # Cut the log at random offsets, and take the first text of each stretch as (row key, tenant, version).
         drawn = set[tuple[str, str, int]]()
         starts = {0, *(self._random.randrange(end) for _ in range(_SAMPLES - 1) if end)}
         for start, stop in pairwise([*sorted(starts), end]):
             if first := await self._find_first_text(partition, start, stop):
                 drawn.add(first)
+
         candidates = sorted(drawn)
         rows = await self._store.rows(partition, [key for key, _, _ in candidates])
         return [

@@ -10,16 +10,21 @@ from mnemolog.projections.words.splitting import UNSPACED, find_runs, normalize_
 from mnemolog.projections.words.stop_words import is_stop_word
 
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
-"""The pattern starts only at the first digit of a run, or a long number would take quadratic time."""
+"""Matches "66 66" or "1,250.50". It starts only at a run's first digit, or a long number would take quadratic time."""
 _FIGURE = re.compile(r"[0-9]++(?:[.,:'][0-9]++)*+")
+"""Matches "25", "2.5" or "10:30"."""
 _THOUSANDS_SEPARATOR = re.compile(r"[.,'](?=[0-9]{3}(?![0-9]))")
+"""Matches the comma of "1,250", but not that of "2,5"."""
 _SPACED_DIGITS = re.compile(r"(?<![0-9])[0-9]++(?:[ -][0-9]++)+")
+"""Matches "555-0100" or "12 000"."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
+"""An English ending after at least three letters, so that "move", "moved" and "moving" all become "mov"."""
 _FULL_STOPS = "\u0589\u06d4\u0964\u0965\u0f0d\u104b\u1362\u17d4\u3002\uff01"
 """Those of Armenian, Urdu, the scripts of India, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
 _SENTENCE_END = re.compile(f"(?<=[.!?\u061f])\\s+|(?<=\uff1f)|[\n{_FULL_STOPS}]")
 _SPACE = re.compile(r"\s")
 _SPELLING = re.compile(f'([{UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
+"""Captures either a run of a script without spaces, or a word as it is written, such as "ann@example.com"."""
 _FILLERS = (
     "user assistant memory noted yes no not now ok okay please thanks thank hi hello sure don doesn didn isn",
     "der die das den dem des ein eine einen einem einer und oder aber ich du er sie es wir ihr",  # codespell:ignore
@@ -30,6 +35,7 @@ _FILLERS = (
     "pas ne ce qui l j c n qu oui non utilisateur",
     "我的 你的 您的 我们 用户 的是 这个 一个 好的",
 )
+"""Words that prove no repetition, without accents: English, German, Spanish, French and Chinese."""
 _FILLER_WORDS = frozenset(" ".join(_FILLERS).split())
 
 
@@ -57,12 +63,14 @@ def find_figures(text: str) -> set[str]:
         if len(fractions) > 1:  # A date, or a version.
             figures.update([whole, *fractions])
         else:
+            # "2.50" becomes "2.5", and "10.0" becomes "10".
             figures.add(f"{whole}.{''.join(fractions)}".rstrip("0").rstrip("."))
     return figures
 
 
 def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
     """Return the pairs of adjacent content words. Unspaced scripts are skipped, as they are counted in pairs anyway."""
+    # An unspaced run stays in the list as "", so that the words on either side of it make no pair.
     words = [
         _ENDING.sub("", word)
         for _, word in find_runs(normalize_text(sentence))
@@ -89,6 +97,7 @@ def spell_words(words: AbstractSet[str], text: str) -> list[str]:
 
 
 def _join_pairs(run: str, pairs: AbstractSet[str]) -> list[str]:
+    """Return the stretches of a run that consist of these pairs: AB, BC and EF in ABCDEF give ABC and EF."""
     groups = groupby(range(max(1, len(run) - 1)), lambda start: normalize_text(run[start : start + 2]) in pairs)
     spans = [list(starts) for is_shared, starts in groups if is_shared]
     return [run[starts[0] : starts[-1] + 2] for starts in spans]
@@ -110,6 +119,7 @@ def cut_text(text: str, size: int) -> list[str]:
     start = 0
     while start < len(text):
         limits = start + size, start + 2 * size
+        # A rest that fits into one piece is not cut at a space.
         border = _SENTENCE_END.search(text, *limits) or (len(text) > limits[1] and _SPACE.search(text, *limits))
         end = border.end() if border else limits[1]
         pieces.append(text[start:end])

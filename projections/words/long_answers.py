@@ -24,9 +24,11 @@ class ChunkIndex:
         self._language = chunks[0].language
         self._question_words = chunks[0].question.words
         self._sentences = [(chunk, sentence.words) for chunk in chunks for sentence in chunk.sentences]
+        # Reversed, so that the first chunk with a figure overwrites the later ones.
         self._chunks_by_figure = {figure: chunk for chunk in reversed(chunks) for figure in chunk.own_figures}
 
         self._places: dict[str, list[int]] = defaultdict(list)
+        """By word, the indexes in `_sentences` of the first sentences that have it."""
         for place, (_, words) in enumerate(self._sentences):
             for word in words:
                 if len(self._places[word]) < SENTENCES_PER_WORD:
@@ -50,6 +52,7 @@ class ChunkIndex:
         shared_words = frozenset(weights)
 
         def weigh_sentence(place: int) -> tuple[bool, float]:
+            """Return a sort key: sentences with all required words rank highest, then those that share most."""
             _, sentence = self._sentences[place]
             return claim.required_words <= sentence, math.fsum(map(weights.__getitem__, shared_words & sentence))
 

@@ -25,7 +25,10 @@ _ABRIDGED_CHARACTERS = 500
 
 
 class _Column:
-    """The different values of a key, and for each entry the position of its value among them."""
+    """The different values of a key, and for each entry the position of its value among them.
+
+    For example, entries with the values "a", "b", "a" have `values` ["a", "b"] and `places` [0, 1, 0].
+    """
 
     def __init__(self, key: str) -> None:
         self._key = key
@@ -67,11 +70,14 @@ class Metadata:
             - _measure_size(self._texts[place] for place in texts)
             + _measure_size(added_texts)
         )
+
         for place, text in texts.items():
             self._texts[place] = text
         self._texts.extend(added_texts)
         for column in self._columns.values():
             column.change(texts, added_texts)
+
+        # Appended entries leave a cached mask valid, only too short. Replaced ones do not.
         if texts:
             self._masks.clear()
 
@@ -83,6 +89,7 @@ class Metadata:
             mask = self._evaluate(condition)
         elif len(mask) < len(self._texts):
             mask = np.append(mask, Metadata(self._texts[len(mask) :]).match_condition(condition))
+
         self._masks[cache_key] = mask
         if len(self._masks) > _MAX_CACHE_ENTRIES:
             self._masks.popitem(last=False)
@@ -95,10 +102,12 @@ class Metadata:
                 mask &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
                 column = self._get_column(test.key)
+                # Test each distinct value once, then spread the results to the entries.
                 mask &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
         return mask
 
     def _get_column(self, key: str) -> _Column:
+        """Return a key's column from the LRU cache, building it if necessary."""
         if key not in self._columns:
             self._columns[key] = _Column(key)
             self._columns[key].change({}, self._texts)
@@ -115,6 +124,8 @@ def abridge_metadata(text: str | None) -> tuple[str | None, list[str]]:
     """
     if text is None or len(text) <= _ABRIDGED_CHARACTERS:
         return text, []
+
+    # Keep the shortest items for as long as their total length fits.
     metadata = canonical_json.reread(text)
     lengths = {key: len(key) + len(canonical_json.text(value)) for key, value in metadata.items()}
     shortest_first = sorted(lengths, key=lengths.__getitem__)

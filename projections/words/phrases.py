@@ -13,11 +13,15 @@ from mnemolog.domain.normal_forms import iterate_slices, normalize_unicode
 from mnemolog.projections.words.splitting import HAN, UNSPACED, extract_letters, find_words, normalize_text
 
 _QUOTATION_MARK = re.compile("['`\u00ab\u00b4\u00bb\u02bc\u2018-\u201f\u2032\u2033\u2039\u203a\u300c-\u300f]")
+"""Apostrophes, backticks, guillemets, curly quotes, primes and CJK corner brackets."""
 _HYPHEN = re.compile("[\u2010-\u2015\u2212]")
+"""Unicode's hyphens and dashes, and the minus sign."""
 _INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")
+"""The soft hyphen, zero-width characters, direction marks and the byte order mark."""
 _QUOTED_LINE = re.compile(r"(?<=[\r\n])(?:[ \t]*+>)++")
 """Mail and Markdown put `>` before each line that they quote."""
 _BROKEN_WORD = re.compile(r"(?<=\w)[-\u00ad\u2010-\u2015][ \t]*+[\r\n]\s*+")
+"""A hyphen that follows a word at the end of a line, with the line break and the next indentation."""
 _SPACES = re.compile(r"\s+")
 _UNSPACED = f'["\u3001\u3002\u3040-\u30ff{HAN}]'
 _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
@@ -25,6 +29,7 @@ _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
 """JSON in a string of JSON has more than one backslash."""
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
+"""A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
 """No layout lies between two letters, so a long text can be cut there."""
 _LEAST_JOINED_CHARACTERS = 4
@@ -35,6 +40,7 @@ class Phrase:
     """A text to look for."""
 
     def __init__(self, text: str) -> None:
+        # How JSON would spell the phrase, once and twice encoded, without the enclosing quotes.
         escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
         escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
 
@@ -62,13 +68,16 @@ class Phrase:
         text = _decode_escapes(text)
         if self._letters not in extract_letters(text):  # A cheap filter before the slower steps.
             return False
+
         readings = {normalize_text(reading) for reading in _list_readings(_fold_case(text))}
         if any(phrase in reading for reading in readings for phrase in self._plain_readings):
             return True
+
         is_long = len(self._joined) >= _LEAST_JOINED_CHARACTERS
         return is_long and any(self._joined in _join_words(reading) for reading in readings)
 
     def _is_loosely_in(self, folded: str) -> bool:
+        """Tell whether a case-folded text has the phrase once the layout of both is ignored."""
         return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
 
 
@@ -90,6 +99,7 @@ def _list_readings(text: str) -> set[str]:
 
 
 def _fold_layout(text: str) -> str:
+    """Unify quotation marks, hyphens and spaces, and drop invisible characters."""
     return "".join(map(_fold_slice, iterate_slices(text, _WITHIN_WORD)))
 
 

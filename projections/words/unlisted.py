@@ -39,6 +39,7 @@ _ODDS_BY_LETTERS = {
 The odds are rounded from counts in Django's translations and the Universal Declaration of Human Rights.
 """
 _COMMON_RARITY = 4
+"""A listed word below this rarity is `common` in `_Odds`, and any other is `rare`."""
 _ENGLISH_ODDS = 3
 """The prior for English, which is also the language of commands, identifiers and texts without a common word."""
 _CLEAR_ODDS = 6
@@ -46,7 +47,9 @@ _CLEAR_ODDS = 6
 _NAME_LETTERS = 4
 """A shared word of this length may be the name that an echo repeats, and so says nothing about the language."""
 _UNLISTED_SCRIPT_SHARE = 1 / 3
+"""A sentence is in an unlisted script if more than this share of its letters are."""
 _SAMPLED_CHARACTERS = 1_000
+"""How much of the start of a text is used to judge its language or script."""
 _LETTER_WEIGHT = 0.4
 """The most that each letter adds to the weight of a word whose rarity is unknown."""
 _RUN_CHARACTERS = 5
@@ -90,6 +93,7 @@ class LanguageFit:
         return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
 
     def _add_odds(self, odds_by_word: Mapping[str, float], shared_words: Container[str]) -> float:
+        """Return the prior plus the words' log odds. A shared word that may be a name never counts against."""
         evidence = []
         for word, odds in odds_by_word.items():
             may_be_name = len(word) >= _NAME_LETTERS and word in shared_words
@@ -158,6 +162,7 @@ def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence
 
 def _weigh_word(word: str, content_word: str | None, language: str) -> float:
     """Return the log odds that a text with this word is in the language. A stop word has no `content_word`."""
+    # The first entry that fits applies, so the table must go from long to short. Single letters have none.
     odds = next((odds for letters, odds in _ODDS_BY_LETTERS.items() if len(word) >= letters), None)
     if odds is None:
         return 0
@@ -171,6 +176,7 @@ def _weigh_word(word: str, content_word: str | None, language: str) -> float:
 
 
 def _list_runs(text: str) -> set[str]:
+    """Return each stretch of `_RUN_CHARACTERS` characters in unspaced scripts. A shorter run counts whole."""
     return {
         run[start : start + _RUN_CHARACTERS]
         for run, _ in find_runs(normalize_text(text))
@@ -180,6 +186,7 @@ def _list_runs(text: str) -> set[str]:
 
 
 def _name_script(character: str) -> str:
+    """Return the first word of a character's Unicode name, such as "THAI" or "LATIN"."""
     return unicodedata.name(character, "").partition(" ")[0]
 
 
