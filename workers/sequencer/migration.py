@@ -46,12 +46,14 @@ def _fold_missing(state: State, fact: Fact) -> Delta:
     """Return the changes of a fact that an earlier release has left out."""
     delta = empty_delta()
     if isinstance(fact.payload, MessageWithdrawn):
+        # The state is newer than this fact, and the message may have been reinstated or erased since.
         status = read_status(state, fact.subject)
         if status and status.withdrawn:
             delta.keys[hash_undo(state, fact.subject)] = fact.payload.undo
         return delta
 
     stream = state.stream(fact.stream)
+    # Only learned memories have a lineage.
     if stream is None or not isinstance(stream.body, MemoryState) or not stream.body.lineage:
         return delta
 

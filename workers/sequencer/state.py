@@ -20,6 +20,7 @@ from mnemolog.domain.values.records import Position
 
 INCOMPLETE = b"lacks undos"
 """A key of a migrated snapshot, until `complete_state` is done. Release 0.6.0 may have left it, too."""
+# The caches are simply cleared when they reach these sizes.
 _HOT_STREAMS = 20_000
 _HOT_MESSAGES = 20_000
 _CACHED_HASHES = 4_096
@@ -133,22 +134,28 @@ class State:
         self._slots = snapshot.slots()
         self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
+        """A cache of the snapshot's streams. None records that a stream does not exist."""
         self._hot_groups: dict[str, str] = {}
 
         self._new = empty_delta()
+        """The changes since the last save. They take precedence over the snapshot, and None is a deletion."""
+        # `_new.written` and `_new.owned` again, grouped by stream and by owner for listing.
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
         self._new_ordinals: dict[int, set[int]] = {}
         """The ordinals of the unsaved acceptances, by slot."""
 
         self._erased_up_to: dict[object, int] = {}
+        """By listing, the version or ordinal up to which all saved rows are erased (see `_list_unchanged`)."""
         self._accepted: dict[int, int] = {}
+        """By slot, the ordinal of the newest acceptance that `apply` has seen."""
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
         """By slot and size: the ordinal at which the window starts and its newest one, as last counted."""
 
         self._prefetched_acceptances: dict[tuple[int, str], Acceptances] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
+        """The owners for which the snapshot is known to have no rows."""
 
     def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NO_STREAMS) -> None:
         """Prefetch from the snapshot what the next commands, each given with its slot, will need.
@@ -262,25 +269,29 @@ class State:
         changed = self._new_written.get(stream, {})
         if not changed:
             return self._read_saved(stream, subject, limit, -1)
-        clean = self._list_unchanged(
+
+        unchanged_rows = self._list_unchanged(
             (stream, subject),
             changed,
             limit,
             lambda count, above: self._read_saved(stream, subject, count, above),
         )
-        fresh = (row for row in changed.values() if row and (subject is None or row.subject == subject))
-        return sorted((*clean, *fresh), key=lambda row: row.version)[:limit]
+        new_rows = (row for row in changed.values() if row and (subject is None or row.subject == subject))
+        return sorted((*unchanged_rows, *new_rows), key=lambda row: row.version)[:limit]
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
         """Return the facts of a stream that have these versions and are not erased."""
-        fresh = [self._new.written[stream, v] for v in versions if (stream, v) in self._new.written]
-        clean = [v for v in versions if (stream, v) not in self._new.written]
+        changed_rows = [
+            self._new.written[stream, version] for version in versions if (stream, version) in self._new.written
+        ]
+        unchanged_versions = [version for version in versions if (stream, version) not in self._new.written]
+
         prefetched = self._prefetched_facts.get(stream)
         if prefetched is None:
-            saved = self._snapshot.written_versions(stream, clean)
+            saved = self._snapshot.written_versions(stream, unchanged_versions)
         else:
-            saved = [row for row in prefetched if row.version in clean]
-        return [*(row for row in fresh if row), *saved]
+            saved = [row for row in prefetched if row.version in unchanged_versions]
+        return [*(row for row in changed_rows if row), *saved]
 
     def _read_saved(self, stream: str, subject: str | None, limit: int, above: int) -> Sequence[Written]:
         """Return facts from what `expect` loaded, or else from the snapshot."""
@@ -297,10 +308,11 @@ class State:
         changed = self._new_owned.get(owner, {})
         if not changed:
             return self._load_owned(owner, limit)
-        clean = self._list_unchanged(
+
+        unchanged_rows = self._list_unchanged(
             owner, changed, limit, lambda count, above: self._snapshot.list_owned(owner, count, above)
         )
-        return sorted((*clean, *(row for row in changed.values() if row)), key=lambda row: row.ordinal)[:limit]
+        return sorted((*unchanged_rows, *(row for row in changed.values() if row)), key=lambda row: row.ordinal)[:limit]
 
     def _load_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         if owner in self._unowned:
@@ -326,18 +338,18 @@ class State:
         """
         above = self._erased_up_to.get(listing_key, -1)
         unchanged_rows: list[_Row] = []
-        leading = True
+        is_in_erased_prefix = True
         while True:
             count = max(limit - len(unchanged_rows), _MIN_FETCH_ROWS)
             rows = fetch(count, above)
             for row in rows:
                 if row[0] not in changed:
-                    leading = False
+                    is_in_erased_prefix = False
                     unchanged_rows.append(row)
-                elif leading and changed[row[0]] is None:
+                elif is_in_erased_prefix and changed[row[0]] is None:
                     self._erased_up_to[listing_key] = row[0]
                 else:
-                    leading = False
+                    is_in_erased_prefix = False
 
             if len(rows) < count or len(unchanged_rows) >= limit:
                 return unchanged_rows[:limit]

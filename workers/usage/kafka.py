@@ -28,6 +28,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
 _SENTINEL = b"mark"
+"""The key of the records of `append_empty_records`, which readers skip."""
 _USE = b"use/"
 _POLL_MS = 500
 _SILENCE_SECONDS = 30.0
@@ -46,7 +47,9 @@ class KafkaUsage:
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
         """Store records; of those with the same key, the newest stays. Raises Unavailable."""
-        await self._send([(self._find_partition(r.key), r.key.encode(), encode_usage(r)) for r in records])
+        await self._send(
+            [(self._find_partition(record.key), record.key.encode(), encode_usage(record)) for record in records]
+        )
 
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
@@ -65,6 +68,7 @@ class KafkaUsage:
             old = latest_records.get(record.key)
             _take_record([usage_filter], latest_records, record)
             new = latest_records.get(record.key)
+            # An ordinary update also leaves an old record. Only one that has lost its data since is counted.
             if old is not None and (new is None or new.scope != old.scope or (old.queries and not new.queries)):
                 counts[record.partition] += 1
 
@@ -228,6 +232,7 @@ def _make_key(use: LastUse) -> bytes:
 
 
 def _take_use(key: bytes | None, value: bytes | None, last_uses: dict[bytes, LastUse]) -> None:
+    """Add a credential's last use to `last_uses`. Other kinds of records are ignored."""
     if key is None or value is None or not key.startswith(_USE):
         return
     with suppress(ValueError):
