@@ -94,6 +94,7 @@ class FactIndex:
             end = checkpoint.offset if checkpoint else 0
             page = await self._store.offsets(partition, name, below=end, limit=_PAGE_ROWS)
             while len(page) == _PAGE_ROWS:
+                # With this `end`, the part leaves the records beyond the checkpoint to the last part.
                 yield Selection({partition: _OffsetList(page, end=sys.maxsize)})
                 page = await self._store.offsets(partition, name, start=page[-1] + 1, below=end, limit=_PAGE_ROWS)
             last_parts[partition] = _OffsetList(array("q", page), end)
@@ -112,6 +113,7 @@ class FactIndex:
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
         if self._store is None:
             return Selection(dict.fromkeys(lists, _WHOLE_PARTITION))
+
         offset_lists = {}
         for partition, names in lists.items():
             checkpoint = await self._store.read_checkpoint(partition)
@@ -124,6 +126,7 @@ class FactIndex:
 
 
 async def _read_list(store: Store, partition: int, name: str, end: int) -> Sequence[int]:
+    """Return all of a list's offsets below `end`, packed into eight bytes each."""
     offsets = array("q")
     while True:
         start = offsets[-1] + 1 if offsets else 0
@@ -134,6 +137,8 @@ async def _read_list(store: Store, partition: int, name: str, end: int) -> Seque
 
 
 class _SelectedFacts:
+    """A log that has only the selected facts. Its ends and commands are those of the whole log."""
+
     def __init__(self, log: Facts, partitions: Mapping[int, _OffsetList]) -> None:
         self._log = log
         self._partitions = partitions
@@ -146,6 +151,7 @@ class _SelectedFacts:
         if partition not in self._partitions:
             return []
         offsets, end = self._partitions[partition]
+        # All records of a slice may be erased. An empty result would look like the log's end, so the next is tried.
         for index in range(bisect_left(offsets, start), len(offsets), limit):
             if records := await read_at(self._log, partition, offsets[index : index + limit]):
                 return records

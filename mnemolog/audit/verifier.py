@@ -26,11 +26,14 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 EXPORT, HEAD, RECEIPT = "mnemolog/export/1", "mnemolog/head/1", "mnemolog/receipt/1"
+"""The `format` field of each kind of document."""
 SIGNED, ROTATED = b"mnemolog/signed/1\n", b"mnemolog/rotation/1\n"
+"""The prefixes of signed bytes, so that a document's signature cannot pass for a key rotation's."""
 SEALED = (
     *("ce_type", "ce_time", "ce_subject", "tenant", "stream", "version", "slot", "ordinal"),
     *("command", "index", "count", "actor", "rules"),
 )
+"""The headers that a link covers, in the order in which they are hashed."""
 
 
 class Refused(Exception):
@@ -117,30 +120,32 @@ def check_heads(heads: Sequence[Mapping[str, Any]], trusted: str) -> None:
     2. `number` and `previous` connect the heads without a gap.
     3. No slot has fewer facts than before, and with equally many it has the same root.
     """
-    before: Mapping[str, Any] | None = None
+    previous: Mapping[str, Any] | None = None
     key = trusted
     for head in heads:
         label = f"head {head.get('number')}"
         refuse_if(head.get("format") != HEAD, f"{label} is not in the format {HEAD}")
+
         if head["key"] != key:
             rotation = head.get("rotation") or {}
             refuse_if(rotation.get("key") != key, f"{label} is signed by a key that no trusted key has signed")
             check_signature(key, rotation["signature"], rotated(head["key"], head["previous"] or ""))
             key = head["key"]
         check_signature(key, head["signature"], signed(head))
-        if before is not None:
+
+        if previous is not None:
             refuse_if(
-                (head["number"], head["previous"]) != (before["number"] + 1, sha256(canonical(before)).hex()),
-                f"{label} does not follow head {before['number']}",
+                (head["number"], head["previous"]) != (previous["number"] + 1, sha256(canonical(previous)).hex()),
+                f"{label} does not follow head {previous['number']}",
             )
-            for slot, old_slot in before["slots"].items():
+            for slot, old_slot in previous["slots"].items():
                 new_slot = head["slots"].get(slot, {"facts": 0})
                 refuse_if(
                     new_slot["facts"] < old_slot["facts"]
                     or (new_slot["facts"] == old_slot["facts"] and new_slot["root"] != old_slot["root"]),
-                    f"slot {slot} lost or changed facts between head {before['number']} and head {head['number']}",
+                    f"slot {slot} lost or changed facts between head {previous['number']} and head {head['number']}",
                 )
-        before = head
+        previous = head
 
 
 def read_heads(folder: Path) -> list[dict[str, Any]]:
@@ -204,22 +209,25 @@ class Streams:
         for stream, links in self.versions.items():
             first_gap = next(n for n in range(len(links) + 1) if n not in links)
             refuse_if(first_gap < len(links) and whole, f"version {first_gap} of {stream} is missing")
+
+            # `chain` is None after a gap, until a fact states it. An erased fact has a link, but states no chain.
             chain: str | None = None
-            before = -1
+            previous_version = -1
             for version in sorted(links):
                 if version == 0:
                     chain = chain_of(stream, (links[0],)).hex()
-                elif version == before + 1 and chain is not None:
+                elif version == previous_version + 1 and chain is not None:
                     chain = sha256(bytes.fromhex(chain), links[version]).hex()
                 else:
                     chain = None
+
                 stated_chain = self.chains.get((stream, version))
                 refuse_if(
                     chain and stated_chain and stated_chain != chain,
                     f"the chain of {stream} breaks at version {version}",
                 )
                 chain = chain or stated_chain
-                before = version
+                previous_version = version
 
     def links(self, slot: int) -> list[bytes]:
         """Return a slot's links in the order of their ordinals. Raises Refused if one is missing."""
@@ -235,23 +243,29 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     """
     manifest = json.loads((folder / "manifest.json").read_bytes())
     refuse_if(manifest.get("format") != EXPORT, f"the manifest is not in the format {EXPORT}")
+    # "chosen" has the filters of a partial export.
     is_complete = not manifest["chosen"]
+
     streams = Streams()
     count = 0
     for headers, value in facts_of(folder, manifest["sha256"]):
         streams.add(headers, value)
         count += 1
     refuse_if(count != manifest["facts"], f"there are {count} facts, but the manifest counts {manifest['facts']}")
+
     streams.check_chains(whole=is_complete)
     if not is_complete:
         refuse_if(heads, "a filtered export cannot be compared with heads")
         return f"{_format_count(count, 'fact')}, a part of a log, internally consistent"
+
+    # A complete log must give the manifest's size and root for each slot, and extend each signed head.
     computed_heads = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}
     refuse_if(
         computed_heads
         != {slot: (slot_head["facts"], slot_head["root"]) for slot, slot_head in manifest["heads"].items()},
         "the facts do not match the heads in the manifest",
     )
+
     for head in heads:
         for slot, signed_slot in head["slots"].items():
             check_slot(int(slot), streams.links(int(slot)), signed_slot, f"head {head['number']} of {head['created']}")
@@ -451,9 +465,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
         if verb == "receipt":
             command.add_argument("--strict", action="store_true", help="also exit with 1 if a store was not searched")
+
     options = parser.parse_args(arguments)
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
         sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # Windows would take its legacy code page
+
     try:
         summary, gaps = _run_checks(options)
     except Refused as refused:
@@ -487,6 +503,7 @@ def _run_checks(options: argparse.Namespace) -> tuple[str, list[str]]:
         refuse_if(not options.trust, "--heads needs --trust: the public key of the auditor who signed them")
         heads = read_heads(folder)
         check_heads(heads, options.trust)
+
     if options.verb == "export":
         return check_export(options.path, heads), []
     if options.verb == "receipt":

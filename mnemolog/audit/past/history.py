@@ -125,17 +125,21 @@ def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = {} if hiding is None else hiding.among(facts)
     entries: list[HistoryEntry] = []
+    # By stream and entity, the fields as the facts so far have left them.
     latest_fields: dict[tuple[str, str], dict[str, Any]] = {}
     present_versions = {(fact.stream, fact.version) for fact in facts}
+
     for fact in sorted(facts, key=lambda fact: (fact.slot, fact.ordinal)):
         if attribution := hidden.get(fact_key(fact.stream, fact.version)):
             identity = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, "erased-fact")
             entries.append(HistoryEntry(*identity, str(fact.source), fact.time, None, fact.command, erased=attribution))
             continue
+
         entries.append(_make_entry(fact, latest_fields))
         if isinstance(fact.payload, Erased):
             attribution = Attribution(fact.time, fact.actor, fact.command)
             erased_facts = fact.payload.took
+            # An erased fact that compaction has not removed yet has its own entry already.
             entries += [
                 _make_erased_entry(fact, erased_fact, attribution)
                 for erased_fact in erased_facts
@@ -149,17 +153,18 @@ def select_owned_facts(records: Sequence[FactRecord], agent: str, invoker: str) 
 
     When a stream is erased completely, nothing is kept from which its owner could be guessed.
     """
-    owners: dict[str, bool] = {}
+    is_owned_by_stream: dict[str, bool] = {}
     erased_streams: set[str] = set()
     for record in records:
         fact = decode_fact(record, linked=False)
         fields = dump_given(fact.payload)
         if fields.keys() >= _OWNER_FIELDS:
-            owners[fact.stream] = (fields["agent"], fields["invoker"]) == (agent, invoker)
+            is_owned_by_stream[fact.stream] = (fields["agent"], fields["invoker"]) == (agent, invoker)
         elif isinstance(fact.payload, Erased):
             erased_streams.add(fact.stream)
-    owned_records = [record for record in records if owners.get(record.headers["stream"])]
-    return owned_records, len(erased_streams - owners.keys())
+
+    owned_records = [record for record in records if is_owned_by_stream.get(record.headers["stream"])]
+    return owned_records, len(erased_streams - is_owned_by_stream.keys())
 
 
 def _make_entry(fact: Fact, latest_fields: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
@@ -176,6 +181,7 @@ def _make_entry(fact: Fact, latest_fields: dict[tuple[str, str], dict[str, Any]]
         before = latest_fields.setdefault((fact.stream, _name_entity(fact, fields)), {})
         changes = tuple(_list_changes(before, fields))
         _merge_fields(before, fields)
+
     return HistoryEntry(
         fact.stream,
         fact.version,
@@ -209,6 +215,7 @@ def _name_entity(fact: Fact, fields: Mapping[str, Any]) -> str:
 
 
 def _list_changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[Change]:
+    """Yield the changes that a fact's fields make. A top-level field that the fact omits is unchanged."""
     for name, value in after.items():
         if name not in before:
             yield Change(name, None, value, new=True)
@@ -222,6 +229,7 @@ def _list_changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterat
 
 
 def _merge_fields(before: dict[str, Any], after: Mapping[str, Any]) -> None:
+    """Apply a fact's flattened fields to `before`, in place. A JSON object is replaced whole."""
     roots = {name.partition(".")[0] for name in after}
     for name in [name for name in before if name.partition(".")[0] in roots]:
         del before[name]
@@ -229,7 +237,7 @@ def _merge_fields(before: dict[str, Any], after: Mapping[str, Any]) -> None:
 
 
 def _flatten_fields(fields: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return the fields, with those inside JSON objects named by their path."""
+    """Return the fields, with nested ones named by their path: {"a": {"b": 1}} becomes {"a.b": 1}."""
     flat: dict[str, Any] = {}
     for name, value in fields.items():
         if isinstance(value, dict) and value:
@@ -240,6 +248,7 @@ def _flatten_fields(fields: Mapping[str, Any], prefix: str = "") -> dict[str, An
 
 
 def _shorten_type(kind: str) -> str:
+    """Return the middle of a fact's type: "memory-added" for "memory.memory-added.v1"."""
     return kind.split(".")[1]
 
 
@@ -249,8 +258,10 @@ def kind_of_entry(entry: HistoryEntry) -> str:
 
 
 _VALUE_CHARACTERS = 100
+"""Longer values are cut off in a line of text."""
 _CONTEXT_CHARACTERS = 20
 _LONG_CHARACTERS = 60
+"""Two texts up to this length are shown whole, and not only where they differ."""
 
 
 def lines(entry: HistoryEntry) -> Iterator[str]:
@@ -260,12 +271,15 @@ def lines(entry: HistoryEntry) -> Iterator[str]:
     position = entry.position or "-"
     time = "" if entry.time is None else to_text(entry.time)
     head = f"{position:>10}  {time:27}  {entry.stream}@{entry.version}  {label}"
+
     if entry.erased is not None:
         attribution = entry.erased
         yield f"{head}  erased {to_text(attribution.time)} by {attribution.actor} (command {attribution.command})"
         return
+
     yield f"{head}  by {entry.actor} (command {entry.command})"
     if entry.took:
+        # 41 is the width of the position and the time, so details line up under the stream.
         yield f"{'':41}takes {entry.took} fact{'s' if entry.took > 1 else ''}"
     for change in entry.changes:
         yield f"{'':41}{describe_change(change)}"
@@ -288,11 +302,15 @@ def _trim_common_ends(before: str, after: str) -> tuple[str, str]:
     """Return two texts without their common beginning and end, except for a few characters of context."""
     if max(len(before), len(after)) <= _LONG_CHARACTERS:
         return before, after
+
     shorter_length = min(len(before), len(after))
-    start = next((n for n in range(shorter_length) if before[n] != after[n]), shorter_length)
-    end = next((n for n in range(shorter_length - start) if before[-1 - n] != after[-1 - n]), shorter_length - start)
-    cut_start = max(0, start - _CONTEXT_CHARACTERS)
-    cut_end = max(0, end - _CONTEXT_CHARACTERS)
+    prefix_length = next((n for n in range(shorter_length) if before[n] != after[n]), shorter_length)
+    suffix_length = next(
+        (n for n in range(shorter_length - prefix_length) if before[-1 - n] != after[-1 - n]),
+        shorter_length - prefix_length,
+    )
+    cut_start = max(0, prefix_length - _CONTEXT_CHARACTERS)
+    cut_end = max(0, suffix_length - _CONTEXT_CHARACTERS)
     return tuple(  # type: ignore[return-value]
         ("…" if cut_start else "") + text[cut_start : len(text) - cut_end] + ("…" if cut_end else "")
         for text in (before, after)

@@ -76,13 +76,16 @@ class PastRow:
 
     def to_json(self) -> dict[str, Any]:
         """Return the row as JSON values, with timestamps in ISO-8601, without the fields that only views need."""
-        fields = {n: to_text(v) if n in _TIME_FIELDS and isinstance(v, int) else v for n, v in self.fields.items()}
+        fields = {
+            name: to_text(value) if name in _TIME_FIELDS and isinstance(value, int) else value
+            for name, value in self.fields.items()
+        }
         if isinstance(stored := fields.get("metadata"), str):
             fields["metadata"] = canonical_json.loads(stored)
         if "text_version" in fields:
             fields["version"] = get_version(fields)
         return {"kind": self.kind} | {
-            n: v for n, v in fields.items() if "sha256" not in n and n not in _VIEW_ONLY_FIELDS
+            name: value for name, value in fields.items() if "sha256" not in name and name not in _VIEW_ONLY_FIELDS
         }
 
 
@@ -131,6 +134,7 @@ class _Slot:
     first: int | None = None
     following: int = 0
     holes: list[tuple[int, int]] = field(default_factory=list)
+    """Each is (first, stop), without `stop` itself, in rising order."""
 
     def see(self, ordinal: int, *, covered: bool) -> None:
         """Record that a fact with this ordinal exists, and whether the moment covers it."""
@@ -144,6 +148,7 @@ class _Slot:
 
     def holds(self, ordinal: int) -> bool:
         """Return whether the log still has the fact with this ordinal."""
+        # Only the last hole that begins at or before the ordinal can contain it.
         index = bisect_right(self.holes, (ordinal, self.following)) - 1
         return ordinal < self.following and not (index >= 0 and ordinal < self.holes[index][1])
 
@@ -169,6 +174,7 @@ async def replay_state(
             f"a position belongs to one partition, and this query covers {len(partition_numbers)}: give a time instead"
         )
         raise InvalidQuestion(message)
+
     erased: set[str] = set()
     hiding = HidingReader(log)
     while True:
@@ -177,6 +183,7 @@ async def replay_state(
             async for page in pages(hiding, partition, on_progress=on_progress):
                 for record in page:
                     replay.take(record)
+
         uncompacted_keys = replay.held()
         if uncompacted_keys <= erased:
             await hiding.caught_up(partition_numbers)
@@ -185,6 +192,8 @@ async def replay_state(
 
 
 class _Replay:
+    """One pass over the log. `erased` are the keys of the facts to skip, which earlier passes have found."""
+
     def __init__(self, subject: AuditSubject, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
         self._subject = subject
         self._moment = moment
@@ -192,6 +201,7 @@ class _Replay:
         self._erased = erased
         self._slots: dict[int, _Slot] = {}
         self._owners: dict[str, bool] = {}
+        """For a query about an owner: by stream, whether it is that owner's. Streams of unknown owner are missing."""
         self._later_erasures: list[Fact] = []
         self._facts = 0
         self._texts: dict[str, bytes] = {}
@@ -205,6 +215,7 @@ class _Replay:
         slot = self._slots.setdefault(int(record.headers["slot"]), _Slot())
         slot.see(int(record.headers["ordinal"]), covered=covered)
         self._facts += 1
+
         is_erasure = record.headers["ce_type"].split(".")[1] == "erased"
         is_about_owner = self._subject.owner is not None  # later facts name a stream's owner, too
         if (
@@ -213,10 +224,12 @@ class _Replay:
             or not self._subject.wants(record)
         ):
             return
+
         fact = decode_fact(record, linked=False)
         fields = dump_given(fact.payload) if is_about_owner else {}
         if fields.keys() >= _OWNER_FIELDS:
             self._owners[fact.stream] = (fields["agent"], fields["invoker"]) == (self._subject.owner or ())[1:]
+
         if covered:
             self._folded.take(fact)
             if "content" in fields:
@@ -239,17 +252,22 @@ class _Replay:
         state = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
         erased_bounds = erased_below(fields for key, fields in rows.items() if _parse_kind(key) == "owner")
+
         for key, fields in sorted(rows.items(), key=lambda item: (item[1].get("created", 0), item[0])):
             row = PastRow(_parse_kind(key), key, {**fields, **_get_parent_fields(key)})
             if not self._was_readable(row, rows, erased_bounds):
                 continue
-            name, _, entry = key.partition("/event/")
-            parent_fields = rows.get(name, fields) if entry else fields
-            if attribution := hiding.hides(name, f"event/{entry}", parent_fields):
-                subject = f"event/{entry}" if entry else own_id(name)
+
+            # An event's key is "<its session's stream>/event/<sequence>". Other keys stay whole.
+            name, _, sequence = key.partition("/event/")
+            parent_fields = rows.get(name, fields) if sequence else fields
+            if attribution := hiding.hides(name, f"event/{sequence}", parent_fields):
+                subject = f"event/{sequence}" if sequence else own_id(name)
                 state.lost.append(LostEntry(name, subject, (), attribution, sure=True))
             else:
                 state.rows.append(row)
+
+        # A stream of unknown owner may have been this owner's, so it is listed too.
         for fact in self._later_erasures:
             if isinstance(fact.payload, Erased) and self._owners.get(fact.stream, True):
                 state.lost += self._list_lost(fact, fact.payload)
@@ -278,6 +296,7 @@ class _Replay:
         """
         slot = self._slots[fact.slot]
         attribution = Attribution(fact.time, fact.actor, fact.command)
+        # Each version comes with whether it certainly existed at the moment.
         versions_by_subject: dict[str, list[tuple[int, bool]]] = {}
         for took in erased.took:
             has_times = took.time is not None and self._moment.time is not None
@@ -289,6 +308,7 @@ class _Replay:
                 sure = took.ordinal <= slot.last
             if existed:
                 versions_by_subject.setdefault(took.subject, []).append((took.version, sure))
+
         for subject, versions in versions_by_subject.items():
             if not self._subject.names(fact.stream, subject):
                 continue
@@ -302,6 +322,7 @@ def _parse_tenant(key: str) -> str:
 
 
 def _parse_kind(key: str) -> str:
+    """Return the kind in a row's key: "memory" for "acme/memory/<id>"."""
     return key.split("/")[-2]
 
 

@@ -35,6 +35,7 @@ from mnemolog.domain.values.schema import DEFAULT_AGENT
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream
 
 _ALL_VERSIONS = sys.maxsize
+"""In `_events`, the last version of an event that is still the user's."""
 _CONTENT_KINDS = {"memory", "group", "space", "session"}
 
 
@@ -55,6 +56,7 @@ class UserFacts:
         """By stream and subject of an event in somebody else's session: the last version in which it is the user's."""
         self._token_ids: set[str] = set()
         self._token_facts: set[str] = set()
+        """The keys of the facts about the user's tokens. All of a tenant's credentials share one stream."""
 
     async def find_streams(
         self, log: Facts, partitions: Iterable[int], on_progress: OnProgress = ignore_progress
@@ -139,6 +141,7 @@ class UserFacts:
             self._events[event] = fact.version - 1
 
     def _track_token(self, fact: Fact, change: TokenCreated | TokenRevoked) -> None:
+        """Collect the creation or revocation of a token, if the token is the user's at that point of the log."""
         if isinstance(change, TokenCreated):
             if belongs_to_user(change.model_dump() | {"id": change.token}, self._user):
                 self._token_ids.add(change.token)
@@ -161,6 +164,7 @@ class UserFacts:
         return slots | {slot_of(self.tenant, DEFAULT_AGENT, self._user)}
 
     def _add_parent(self, fact: Fact) -> None:
+        """Add the space of a session that is the user's, or that has an event of theirs."""
         if isinstance(fact.payload, SessionCreated) and (fact.stream in self.streams or fact.stream in self.parents):
             self.parents.add(stream(self.tenant, "space", fact.payload.space))
 
@@ -171,6 +175,7 @@ class UserFacts:
     # ---- the audit's own reading -------------------------------------------------------------------------------------
 
     def _is_needed(self, record: FactRecord) -> bool:
+        """Return whether `reader` passes a record on. Of a parent, other users' events are left out."""
         name = record.key.rpartition("@")[0]  # A tombstone has no headers.
         if name in self.streams or record.key in self._token_facts:
             return True

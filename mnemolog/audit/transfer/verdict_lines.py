@@ -36,6 +36,7 @@ _SIGNS = {
     MemoryAdded.TYPE: re.compile(b'"retraction"'),
     MessageRead.TYPE: re.compile("|".join(verdicts.NAMES).encode()),
 }
+"""By fact type, the bytes without which its JSON has no verdict. A false match only costs a decoding."""
 
 
 def may_bear_verdict(record: FactRecord) -> bool:
@@ -57,7 +58,10 @@ def list_verdicts(histories: Iterable[Sequence[Fact]]) -> Iterator[VerdictLine]:
 
 
 def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
-    """Yield a line for each stored retraction. That of an undone one is empty, and so ends that of an earlier list."""
+    """Yield a line for each stored retraction, with the memories and messages that it has judged.
+
+    An undone retraction gets an empty line, which overrides its line in an earlier list.
+    """
     lineages: dict[str, dict[str, MemoryState]] = defaultdict(dict)
     lines = {}
     for identifier, state in states.items():
@@ -79,6 +83,7 @@ def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.
 
 def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
     """Yield a line for each message on which an erased memory has left a verdict."""
+    # By cited message: the memories whose last successor was removed, each with the time of its last change.
     superseded: dict[str, dict[str, int]] = defaultdict(dict)
     for identifier, state in states.items():
         latest = states[verdicts.follow_successors(identifier, states)[-1]]
@@ -89,6 +94,7 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
     for subject, facts in histories.items():
         if recorded := _fold_verdicts(facts):
             message = message_of(subject)
+            # `by` is the id of the message that decided a verdict. Withdrawing that message lifts the verdict.
             in_force = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
             memories = {
                 identifier: retired_at
@@ -108,6 +114,7 @@ class VerdictPlanner:
             for line in self._lines
             for subject in (line.subject, *line.memories, *map(entry, line.messages))
         }
+        """By tenant and subject, this log's facts of all that the lines name. Empty for what the log lacks."""
 
     def take(self, record: FactRecord) -> None:
         """Keep a fact if a line names its subject."""
@@ -119,6 +126,7 @@ class VerdictPlanner:
         """Yield each command, with the first fact of the memory or message that it changes."""
         for line in self._lines:
             tenant = tenant_of(line.stream)
+            # A message's subject is "message/<id>", and a retraction's is its bare id.
             is_retraction = line.subject == message_of(line.subject)
             if is_retraction and self._facts[tenant, line.subject]:
                 continue  # This log knows the request, and what became of it.
@@ -162,6 +170,7 @@ def _fold_learned(facts: Sequence[Fact]) -> MemoryState | None:
 
 
 def _fold_verdicts(facts: Sequence[Fact]) -> dict[verdicts.Name, str]:
+    """Return the verdicts recorded on a message, each with the id of the last message that decided it."""
     readings = [fact.payload for fact in facts if isinstance(fact.payload, MessageRead)]
     return {name: by for reading in readings for name in verdicts.NAMES if (by := getattr(reading, name))}
 

@@ -35,7 +35,9 @@ from mnemolog.domain.values.streams import fact_key
 _get_sealed_headers = itemgetter(*SEALED)
 _get_transport_headers = itemgetter("ce_id", "ce_source", "ce_specversion", "content-type", "chain", "source")
 _CONSTANTS = ("mnemolog", "1.0", "application/json")
+"""The values of "ce_source", "ce_specversion" and "content-type" in every fact."""
 _HEADER_COUNT = len(SEALED) + 6
+"""The sealed headers and the six transport headers. Only "traceparent" may come on top."""
 _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 
@@ -49,6 +51,7 @@ class _Stream:
     chain: bytes
     next: int = 0
     last: str = ""
+    """The "ce_time" of the last fact. These texts sort like the times that they stand for."""
     waiting: dict[int, tuple[bytes, str]] = field(default_factory=dict)
     took: dict[int, bytes] = field(default_factory=dict)
 
@@ -60,8 +63,11 @@ class _Slot:
     tree: Tree = field(default_factory=Tree)
     waiting: dict[int, bytes] = field(default_factory=dict)
     last: int = -1
+    """The ordinal of the last fact that was read."""
     roots: dict[int, bytes] = field(default_factory=dict)
+    """The tree's root at each size that a signed head has."""
     holes: list[tuple[int, int]] = field(default_factory=list)
+    """The ordinal of each erased fact, with that of its `Erased`."""
 
 
 class ChainCheck:
@@ -88,13 +94,16 @@ class ChainCheck:
         self._streams = SpillingDict[_Stream]()
         self._slots: dict[int, _Slot] = {}
         self._source = (0, -1)
+        """The highest (epoch, offset) of any fact's command so far."""
         self._nulls: set[str] = set()
+        """The keys of the tombstones."""
         self.erased: set[str] = set()
         """The keys of all erased facts, whether the log still has them or not."""
         self.facts = 0
         self.end = 0
         """The offset after the last record."""
         self.position = START
+        """The position of the next command to decide."""
         self.last = ""
         """The id of the last command before `position`."""
         self.inbox_positions = ""
@@ -167,6 +176,7 @@ class ChainCheck:
     # ---- one record --------------------------------------------------------------------------------------------------
 
     def _check_control(self, record: FactRecord) -> None:
+        """Advance `position` to that of a control record."""
         position = Position.parse(record.headers["position"])
         if position > self.position:
             self.position, self.last = position, record.headers["command"]
@@ -227,6 +237,7 @@ class ChainCheck:
         self._extend_chain(name, stream, version, link, stated_chain)
 
     def _check_placement(self, record: FactRecord, slot: int) -> None:
+        """Report why `_check_fact` found a fact's headers wrong. This always reports a difference."""
         if partition_of(slot, self._partitions) != self.partition:
             self._differences.wrong(
                 f"fact {record.key} has slot {slot}, which does not belong to partition {self.partition}"
@@ -237,6 +248,7 @@ class ChainCheck:
             self._differences.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
 
     def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, stated_chain: str) -> None:
+        """Add a link to its stream's chain, or keep it waiting while an earlier version is missing."""
         if version < stream.next or version in stream.waiting or version in stream.took:
             self._differences.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
         elif version > stream.next:
@@ -268,12 +280,14 @@ class ChainCheck:
         stream.next += 1
 
     def _extend_slot(self, slot: int, slot_state: _Slot, ordinal: int, link: bytes, key: str) -> None:
+        """Add a link to its slot's tree, with those that waited for it; or keep it waiting behind a gap."""
         if ordinal < slot_state.tree.size or ordinal in slot_state.waiting:
             self._differences.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
             return
         if ordinal != slot_state.tree.size:
             slot_state.waiting[ordinal] = link
             return
+
         next_link: bytes | None = link
         while next_link is not None:
             slot_state.tree.append(next_link)
@@ -291,6 +305,8 @@ class ChainCheck:
             link = bytes.fromhex(erased_fact["link"])
             self.erased.add(fact_key(name, version))
             slot_state.holes.append((erased_ordinal, ordinal))
+
+            # Until compaction, the log still has the erased fact, whose link was then added already.
             if version >= stream.next and version not in stream.waiting:
                 stream.took[version] = link
             if erased_ordinal >= slot_state.tree.size and erased_ordinal not in slot_state.waiting:
@@ -334,6 +350,7 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
     ends = list[int]()
     positions = list[Position]()
     inbox_positions = list[str]()
+
     for partition in range(partitions):
         walk = ChainCheck(partition, partitions, differences)
         await continue_check(log, walk, on_progress)
@@ -342,6 +359,7 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
         inbox_positions.append(walk.inbox_positions)
         heads |= walk.heads()
         erased |= walk.erased
+
     if differences.count:
         message = f"the log is inconsistent: {differences.said[0]} (mnemolog audit verify lists everything)"
         raise Corrupt(message)
@@ -349,6 +367,7 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
 
 
 def _find_gaps(first: int, present_numbers: list[int]) -> Iterator[tuple[int, int]]:
+    """Yield the inclusive ranges missing from sorted numbers: from 0 on, [2, 3, 5] lacks (0, 1) and (4, 4)."""
     for number in present_numbers:
         if number > first:
             yield first, number - 1

@@ -24,6 +24,7 @@ EmbedTexts = Callable[[Sequence[str]], Sequence[Sequence[float]]]
 _Matrix = NDArray[np.float32]
 
 _EQUAL_COSINE = 0.999
+"""Vectors with at least this cosine differ only by rounding."""
 _BATCH_TEXTS = 64
 _MOST_CLOSE_VECTORS = 2_048
 """The batch size for comparing close vectors with each other. Only an index from another processor has more."""
@@ -74,6 +75,8 @@ class EmbeddingCheck:
                 unequal.append((point, text, vector))
             else:
                 self._wrong_ids.append(point.id)
+
+        # A close vector is right if it equals the other precision's (rule 1). The rest may have been swapped.
         if unequal and self._embed_in_other_precision:
             other_vectors = self._embed_in_other_precision([text for _, text, _ in unequal])
             self._close += [
@@ -83,6 +86,7 @@ class EmbeddingCheck:
             ]
 
     def _find_swapped(self) -> None:
+        """Record as wrong each close vector that equals an expected one: that is never its own text's (rule 3)."""
         close, self._close = self._close, []
         if close:
             expected = np.concatenate([vector.expected for vector in close])

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from mnemolog.audit.verification.embeddings import EmbeddingCheck
 
 _ATTEMPTS = 50
+"""How often differences are compared again while a projector keeps writing. Those that remain are reported."""
 _ROWS_AT_ONCE = 1_000
 """The number of rows compared before yielding to other tasks. A store in a file never yields by itself."""
 Project = Callable[[Fact], Sequence[Op]]
@@ -45,6 +46,7 @@ class FoldedViews:
         self._project = project
         self.rows: MutableMapping[str, dict[str, Any]] = mapping()
         self.places: MutableMapping[str, dict[str, tuple[str, int]]] = mapping()
+        """By row key, then by family of indexes: the index that lists the row, and its score there."""
         self.dropped: MutableMapping[str, int] = mapping()
         """By key of a dropped row, the offset of the fact that dropped it."""
         self.offset = 0
@@ -108,8 +110,10 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
             f"partition {partition}: the views are at offset {checkpoint.offset}, after the end of the log"
         )
         return 0
+
     await fold_to(log, folded, partition, checkpoint.offset)
     wrong_rows, wrong_indexes = await _describe_differences(views, folded, partition, None, None)
+
     for _ in range(_ATTEMPTS):
         if not wrong_rows and not wrong_indexes:
             break
@@ -123,8 +127,11 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
         )
         if before == await views.checkpoint(partition):
             break
+
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
         differences.wrong(text)
+
+    # Each fact below the checkpoint must also be in its lists of offsets.
     async for page in pages(log, partition, below=checkpoint.offset):
         for name in await views.find_unlisted(partition, locate(page)):
             differences.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
@@ -143,7 +150,7 @@ async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) 
 async def row_differences(
     views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None
 ) -> dict[str, str]:
-    """Return the differences of these rows, or of all, as sentences by key of the row."""
+    """Return a sentence for each row that differs, by key. `rows` are the keys to compare, or None for all."""
     wrong: dict[str, str] = {}
     stored_keys = SpillingDict[None]()
     if rows is None or rows:
@@ -155,6 +162,7 @@ async def row_differences(
             stored_keys[row.key] = None
             if text := _compare_row(row, folded):
                 wrong[row.key] = text
+
     missing = (key for key in (folded.rows if rows is None else rows) if key not in stored_keys and key in folded.rows)
     return wrong | {key: f"row {key} is missing" for key in missing}
 
@@ -162,8 +170,12 @@ async def row_differences(
 async def _describe_differences(
     views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None, indexes: Sequence[str] | None
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the differences as sentences: by key of the row, and by name of the index."""
+    """Return the differences as sentences: by key of the row, and by name of the index.
+
+    `rows` and `indexes` name those to compare. None means all, and an empty sequence none.
+    """
     wrong_rows = await row_differences(views, folded, partition, rows)
+
     wrong_indexes: dict[str, str] = {}
     expected_indexes = folded.indexes()
     stored_names = SpillingDict[None]()
@@ -172,6 +184,7 @@ async def _describe_differences(
             stored_names[index.name] = None
             if text := _compare_index(index, *expected_indexes.get(index.name, (0, 0))):
                 wrong_indexes[index.name] = text
+
     missing_names = (
         name
         for name in (expected_indexes if indexes is None else indexes)
@@ -207,6 +220,7 @@ def _has_same_field(left: Mapping[str, Any], right: Mapping[str, Any], name: str
 
 
 def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
+    """Return a sentence on how an index differs from the expected digest and size, or "" if it does not."""
     if index.digest != digest:
         return f"index {index.name} has members that do not match the log"
     if index.size != size:
@@ -255,9 +269,11 @@ def memories(folded: FoldedViews) -> Memories:
             and "changed" in folded.places.get(key, ())
         ):
             scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
+            # A memory's score in the family "changed" is a fact's offset.
             expected_vectors[row["id"]] = ExpectedVector(
                 row["text_version"], scope, row["content"], folded.places[key]["changed"][1]
             )
+
     removal_offsets.update((own_id(key), offset) for key, offset in folded.dropped.items())
     return Memories(expected_vectors, removal_offsets, folded.offset, messages)
 
@@ -336,6 +352,7 @@ def _list_changed(record: FactRecord) -> list[str]:
 
 
 def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
+    """Check a point that is no memory's, and so must be a message's. Return the fault as a sentence, or ""."""
     scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
     if scope is None:
         return f"vector {point.id} exists, but according to the log there is no such memory or message"
@@ -345,6 +362,7 @@ def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], v
 
 
 def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
+    """Return a sentence on how a point differs from its memory, or "" if it does not."""
     if point.version != memory.version:
         return (
             f"vector {point.id} was built from text version {point.version}, "
