@@ -20,6 +20,7 @@ ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
 TEXT_FIELDS = ("content", "text", "value", "message", "body", "parts")
 USER_FIELDS = ("user_id", "userId", "user", "username", "person")
 MORE_USER_FIELDS = ("user_email", "userEmail", "user_name", "userName", "owner_id", "owner_email")
+"""Rarer names, which `guess_user` tries when a record has none of `USER_FIELDS`."""
 EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 TIME_FIELDS = (
     *("created_at", "create_time", "created", "timestamp", "time", "date", "at", "sent_at"),
@@ -36,6 +37,7 @@ _ROLES = {
     **dict.fromkeys(("tool", "function"), "tool"),
 }
 _NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
+"""Roles of log lines and tool steps. Skipping these is expected, and not reported as an unknown role."""
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 SPEAKER_CHARACTERS = 40
@@ -105,7 +107,10 @@ def guess_user(fields: Fields, *more_names: str) -> str:
 
 
 def extract_text(content: object) -> str:
-    """Return the visible text of a message's content."""
+    """Return the visible text of a message's content.
+
+    For example, "Hi", `[{"type": "text", "text": "Hi"}]` and `{"parts": ["Hi"]}` all give "Hi".
+    """
     match content:
         case str():
             return repair_text(content)
@@ -139,9 +144,11 @@ def parse_message(
     role = find_role(fields)
     raw_text = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
     text = clean(raw_text) if clean else raw_text
+
     if role is None or not text.strip():
         opens_turn = role == "user" and bool(raw_text.strip())
         return Skipped(opens_turn=opens_turn) if clean else explain_skip(fields, *ROLE_FIELDS, "type")
+
     metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
     return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw_text)
 
@@ -151,6 +158,8 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
     role = find_role(fields)
     speaker = find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields)
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
+
+    # A `Skipped` without arguments is expected, such as a tool call. A cause may be reported as a loss.
     if role is not None:
         return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
     if speaker.lower() in {*_NON_SPEAKER_ROLES, *_HIDDEN_PART_TYPES}:
@@ -193,6 +202,7 @@ def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped],
 
 
 def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
+    """Add `ABOUT_RULES` to each prompt that pins, lists or drops rules, and to the rest of its turn."""
     is_about_rules = False
     for item in parsed:
         if isinstance(item, Skipped):
@@ -207,8 +217,10 @@ def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[Ex
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:
     """Assign items to an account of the product, if the export names one or lists several."""
-    shared = len(source.addresses) > 1
-    account = Account(account_id, source.addresses.get(account_id, ""), shared) if account_id or shared else None
+    has_several = len(source.addresses) > 1
+    account = (
+        Account(account_id, source.addresses.get(account_id, ""), has_several) if account_id or has_several else None
+    )
     for item in items:
         yield replace(item, account=account) if isinstance(item, Chat | ExportedMemory) else item
 

@@ -30,6 +30,7 @@ _ASSETS = {
 """Pictures, sound and the parts of a site, which nobody expects among memories. Any other file may be a document."""
 _BLOCK_BYTES = 1 << 20
 _DIRECTORY_BYTES = 16 << 20
+"""The largest central directory that is read from a nested archive."""
 _PORTAL_FOLDER = "User Online Activity"
 _PORTAL_CHATS = "Conversations_"
 _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
@@ -90,9 +91,11 @@ def describe_file(path: Path, *, named: bool = False) -> ExportFile:
 
 
 def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
+    """Return the export files below a folder, followed by those in its zip archives."""
     paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not is_hidden(path.relative_to(folder))]
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
+
     archived_files = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
     return _choose_files([describe_file(path) for path in paths if path.suffix.lower() != ".zip"]) + archived_files
 
@@ -179,6 +182,7 @@ class _InnerArchive:
 
 
 def _open_archive(source: Path | Callable[[], _InnerArchive], label: str) -> zipfile.ZipFile:
+    """Open a zip archive. Raises Malformed if it is damaged, and OSError if the file cannot be opened."""
     try:
         return zipfile.ZipFile(source if isinstance(source, Path) else cast("IO[bytes]", source()))
     except (*_READ_ERRORS, ValueError) as error:
@@ -219,6 +223,7 @@ def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool
 def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
     """Keep the files that can be exports or documents."""
     paths = {file.path for file in files}
+    # ChatGPT's export is recognized by its `chat.html`.
     chatgpt_folders = {path.parent for path in paths if path.name == "chat.html"}
 
     def is_export(file: ExportFile) -> bool:
@@ -232,6 +237,7 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
 
 
 def _strip_gz(path: PurePath) -> PurePath:
+    """Return `chats.json` for `chats.json.gz`, as the suffix selects the reader."""
     return path.with_suffix("") if path.suffix.lower() == ".gz" else path
 
 

@@ -3,6 +3,8 @@
 1. A memory is known by its key. It follows the export until somebody corrects or retires it here.
 2. A memory that its Markdown file no longer has is retired, and so is a memory that has expired in the export.
 3. A shared row of a table may replace an earlier form, whose pin, correction or retirement then holds for it.
+
+*Here* means in mnemolog, as opposed to in the export. The `_plan_…` methods return the row to write, or None.
 """
 
 from __future__ import annotations
@@ -48,15 +50,18 @@ class MemoryWriter:
         self._target = target
         self._report = target.report
         self._pending: dict[_Identity, tuple[str, Row]] = {}
+        """The next batch: each row after its place in the export, which error messages name."""
         self._retired: dict[tuple[str, str], set[str | None]] = {}  # the keys retired by hand, by user and agent
         self._superseded: list[Entry] = []
+        """Memories that `retire_stale` will retire, because they have a new key or have expired."""
 
-        # Of Markdown files:
+        # For Markdown files:
         self._origins: set[tuple[str, str, str]] = set()  # each file, after its user and agent
         self._origins_by_memory: defaultdict[_Identity, set[str]] = defaultdict(set)
         self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
+        """By id, the unchanged memories that were found in another file than they came from."""
 
-        # Of shared tables:
+        # For shared tables:
         self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
         self._shared_rows: set[tuple[str, str, str]] = set()  # each row's agent, key and text
         self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each former form, with its new ones
@@ -136,8 +141,8 @@ class MemoryWriter:
 
         old = self._find_memory(former, former.key)
         if old is None or old.text != former.text:
-            is_decided = item.key != former.key and (old is not None or self._is_retired(former, [former.key]))
-            if is_decided and self._find_memory(item, item.key) is None:
+            was_edited = item.key != former.key and (old is not None or self._is_retired(former, [former.key]))
+            if was_edited and self._find_memory(item, item.key) is None:
                 self._report.add_kept(
                     f"{quote(item.text)} was corrected or retired here, so it is not imported. Change its file too"
                 )
@@ -147,6 +152,8 @@ class MemoryWriter:
         if has_expired:
             self._superseded.append(old)
             return None
+
+        # The former form is stored unchanged. Update it in place if the key is the same, or else replace it.
         self._old_rows.setdefault(old.id, (old, []))[1].append(item)
         row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
         return row | {"pinned": True} if row and old.pinned else row
@@ -182,6 +189,7 @@ class MemoryWriter:
         return _make_row(item, None)
 
     def _plan_update(self, item: ExportedMemory, stored: Entry, *, has_expired: bool) -> Row | None:
+        """Return the row that updates a stored memory; None if it is up to date, was changed here, or has expired."""
         if not has_expired and _is_same(stored, item):
             if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not is_changed_here(stored):
                 self._moved[stored.id] = stored, item
@@ -218,6 +226,7 @@ class MemoryWriter:
     def retire_stale(self, unreadable: set[str]) -> None:
         """Retire the memories that their files no longer have, unless somebody has corrected them here."""
         self._follow_moved()
+
         stale = {entry.id: entry for entry in self._superseded}
         for user, agent, origin in self._origins:
             if origin in unreadable:  # A paragraph that seems to be gone may come after the damage.
@@ -229,6 +238,7 @@ class MemoryWriter:
                     stale[entry.id] = entry
                 elif user == SHARED:
                     self._keep_shared(entry)
+
         for entry in stale.values():
             self._target.retire(entry)
 
@@ -254,6 +264,7 @@ def _identify(item: ExportedMemory) -> _Identity:
 
 
 def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
+    """Return a memory's row. An update expects the stored version, so that it overwrites no concurrent correction."""
     row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
     if stored is not None and stored.key == item.key:
         row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}

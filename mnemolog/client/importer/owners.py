@@ -23,6 +23,7 @@ _SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
 _EXAMPLE_NAMES = 2
 _NOBODY = Account("")
+"""The owner of an item for which the export names no user or account."""
 _OwnedItem = Chat | ExportedMemory | ExportedPerson
 
 
@@ -35,8 +36,11 @@ class Owners:
         self._named_accounts: set[Account] = set()
         self._left_out = Counter[Account]()
         self._renamed: Account | None = None
+        """The export's only account, if it is imported under the caller's name. It is set at the export's end."""
         self._hinted_names: dict[str, dict[str, str]] = {}
+        """For each field that hints at an owner, example names by their case-folded form. They are for a notice."""
         self._owner_fields: set[str] = set()
+        """The hint fields in which `from_user` was found, and which are therefore taken to name the owner."""
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items with their `user` set, omitting those that belong to somebody else."""
@@ -68,6 +72,7 @@ class Owners:
             self._collect_hints(item)
             return replace(item, user=user)
 
+        # This is provisional: if no second account appears, `assign` imports the spooled items after all.
         self._left_out[owner] += 1
         if self._find_only_account():
             spool.write(_pickle_item(item, owner))
@@ -140,6 +145,7 @@ class Owners:
                 yield replace(item, user=self._user)
 
     def _is_picked(self, name: str) -> bool:
+        """Return whether a hinted name is `from_user`, ignoring case."""
         return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
     def _collect_hints(self, item: _OwnedItem) -> None:
@@ -154,6 +160,7 @@ class Owners:
                 names.setdefault(name.casefold(), name)
 
     def _is_wanted(self, owner: Account) -> bool:
+        """Return whether to import an owner's items. An id must match exactly; an address may differ in case."""
         requested_name = self._from_user or self._user
         if not requested_name or owner == _NOBODY:
             return True

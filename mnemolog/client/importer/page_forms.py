@@ -66,17 +66,20 @@ def choose_forms(
 
     outdated_paths = []
     for page, entries in earlier.entries.items():
+        # Rule 3: even the form by paragraph would undo an edit, so skip the page.
         if merged := earlier.find_merged_edit(page):
             report.add_kept(f"{page.path} is not updated, because {_explain_edit(merged)}")
             del chosen.units[page]
             chosen.untouched_ids.update(entry.id for entry in entries)
             continue
 
+        # Rule 2: convert the page on request, unless that would undo an edit.
         edit = earlier.find_edit(page)
         if new_form and edit is None:
             chosen.former_units.update(earlier.units[page])
             continue
 
+        # Rule 1: keep the form by paragraph. Report that only if the two forms differ.
         if earlier.units[page].keys() != chosen.units[page].keys():
             if new_form and edit:
                 report.notices.append(f"{page.path} keeps its earlier form, because {_explain_edit(edit)}")
@@ -171,9 +174,11 @@ class _EarlierPages:
         return None
 
     def _list_edits(self, page: Page) -> list[Entry]:
+        """Return the page's memories that were retired or corrected outside an import."""
         return [entry for entry in self.entries[page] if entry.retired or is_reworded(entry)]
 
     def _find_keys(self, entry: Entry) -> Sequence[str]:
+        """Return a memory's own key, and the keys of the units that have its imported text in another form."""
         found = self._restatements.find(self._stored.recover_text(entry))
         return [str(entry.key), *(found.keys if found else ())]
 

@@ -43,6 +43,7 @@ class Restatements:
         self._page_words: dict[Page, str] = {}
         self._hidden_words: dict[Page, str] = {}
 
+        # `_old_words` has, by origin, the words of the memories that were stored before `FORM` was recorded.
         self._stored_keys = set()
         self._old_words: defaultdict[object, set[str]] = defaultdict(set)
         for entry in stored:
@@ -51,6 +52,7 @@ class Restatements:
             if FORM not in entry.metadata:
                 self._old_words[entry.metadata.get(ORIGIN)].update(_WORD.findall(entry.text))
 
+        # The units' keys by three versions of their text: in full, without the file's name, and without labels.
         self._by_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_unnamed_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_former_text: defaultdict[str, list[str]] = defaultdict(list)
@@ -114,6 +116,7 @@ class Restatements:
         return _find_parts(words, candidates) or _find_merger(words, candidates, self._old_words[page.origin])
 
     def _has_line(self, page: Page, line: str) -> bool:
+        """Return whether a line's words occur consecutively in a page's source or units, ignoring markup."""
         if page not in self._page_words:
             source = "\n".join(page.lines)
             texts = [source, html.unescape(_TAG.sub(" ", source)), *(unit.body for unit in self._units[page].values())]
@@ -154,9 +157,9 @@ def _find_parts(words: Sequence[str], units: Mapping[str, Unit]) -> Restatement 
 
 def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: set[str]) -> Restatement | None:
     """Return the unit that has absorbed a memory, or None if the rule has gained words that were never stored."""
-    shared = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
-    best = max(shared, key=lambda key: shared[key], default=None)
-    if best is None or shared[best] <= len(set(words)) / 2:
+    overlaps = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
+    best = max(overlaps, key=lambda key: overlaps[key], default=None)
+    if best is None or overlaps[best] <= len(set(words)) / 2:
         return Restatement([])  # The memory was mostly markup.
 
     best_words = _WORD.findall(units[best].body)
@@ -170,9 +173,10 @@ def _fold(text: str) -> str:
 
 
 def _join_words(text: str) -> str:
+    """Return a text's words with a space around each, so that `in` matches only whole words."""
     return " ".join(["", *_WORD.findall(_ADDED.sub(" ", text)), ""])
 
 
 def _is_subsequence(part: Iterable[str], whole: Iterable[str]) -> bool:
     rest = iter(whole)
-    return all(word in rest for word in part)
+    return all(word in rest for word in part)  # `in` consumes the iterator, which enforces the order.

@@ -19,6 +19,7 @@ from mnemolog.domain.page_subjects import SUBJECT
 from mnemolog.domain.sharing import SHARED
 
 _FormName = Literal["personal", "with_question", "with_subject"]
+"""The fields of `RowForms`, from the oldest form to the newest."""
 
 
 class SharedRow(NamedTuple):
@@ -58,6 +59,7 @@ class TableForms:
         self._report = target.report
         self._new_form = new_form
         self._subjects_by_key: dict[str, str] = {}
+        """The subject of the first row with each key in this import."""
 
         retired = target.list_memories(user=SHARED, agent=agent, retired=True)
         entries = [entry for entry in retired if RETIRED_BY_IMPORT not in entry.metadata]
@@ -107,6 +109,8 @@ class TableForms:
         table = entry.metadata.get(TABLE)
         if table == memory.table or (table is None and is_changed_here(entry)):  # A tag may have replaced the metadata.
             return entry
+
+        # The key alone may be a coincidence, so the stored row's other columns must fit, too.
         stored_columns = entry.metadata.keys() - {TABLE, IMPORTED_VERSION}
         if table is None and stored_columns <= memory.metadata.keys():
             return entry
@@ -115,6 +119,7 @@ class TableForms:
 
     def _find_former(self, row: SharedRow, memory: ExportedMemory) -> ExportedMemory:
         """Return the earlier form in which a row is stored, or else `memory`."""
+        # Prefer a form that is stored unchanged to one whose text was corrected.
         edited = memory
         for former in (row.get_form("with_question").memory, row.item):
             entry = self._find_earlier_entry(former)

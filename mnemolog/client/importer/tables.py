@@ -40,6 +40,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     role_columns = set(header.names).intersection(ROLE_FIELDS) if has_text else set()
     is_chat = bool(role_columns)
     if role_columns == {"author"}:
+        # An author may be a chat's role or an article's writer, so look at the values.
         head += islice(lines, _SAMPLE_LINES)
         is_chat = _has_roles(_read_cells(head[header.line :], header))
 
@@ -91,6 +92,7 @@ def _find_header(lines: list[str]) -> _Header:
         for separator in ",;\t|":
             cells = next(csv.reader([line[:10_000]], delimiter=separator, skipinitialspace=True), [])
             headings = [cell.strip() for cell in cells]
+            # "User ID", "user-id" and "userId" all become "user_id".
             names = [re.sub(r"[\s-]+|(?<=[a-z])(?=[A-Z])", "_", heading).lower() for heading in headings]
             if not set(names).isdisjoint(TEXT_COLUMNS):
                 candidates.append(_Header(number, separator, headings, names))

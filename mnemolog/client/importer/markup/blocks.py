@@ -54,6 +54,11 @@ class Block(NamedTuple):
 
 
 def _parse_label_line(state: StateBlock, line: int, _end: int, silent: bool) -> bool:  # noqa: FBT001 -- markdown-it's call
+    """A markdown-it block rule that turns a label line (see `containers`) into a `labels` token.
+
+    With `silent`, the parser only asks whether the rule matches. `bMarks` and `eMarks` have each line's start and end,
+    and `tShift` its indentation.
+    """
     if not _is_label_line(state, line):
         return False
     if not silent:
@@ -78,8 +83,10 @@ def _is_label_line(state: StateBlock, line: int) -> bool:
 
 
 def _make_parser() -> MarkdownIt:
+    """Return a parser of blocks only, so that inline Markdown stays as it was written."""
     parser = MarkdownIt("commonmark", {"maxNesting": 100}).enable("table").disable("inline").use(admon_plugin)
     parser.use(deflist_plugin)
+    # The blocks that these two rules can end without a blank line.
     interrupted = ["paragraph", "reference", "blockquote"]
     parser.block.ruler.before("table", "labels", _parse_label_line, {"alt": interrupted})
     parser.block.ruler.at("html_block", _parse_html, {"alt": interrupted})
@@ -88,6 +95,7 @@ def _make_parser() -> MarkdownIt:
 
 _PARSER = _make_parser()
 _NESTING_PARSER = _make_parser().disable("code")
+"""For pages whose indentation shows nesting: it does not read indented lines as code."""
 
 
 def remove_comments(text: str, *, is_mdx: bool = False) -> VisibleText:
@@ -115,10 +123,11 @@ def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False)
             token.content = _REFERENCE.sub(add_address, token.content)
         elif token.type == "labels":
             number, _, line = token.content.removeprefix(LABEL_SIGN).partition(NUMBER_SIGN)
-            before, labels = labels, list(filter(None, line.split(LABEL_SIGN)))
+            previous_labels, labels = labels, list(filter(None, line.split(LABEL_SIGN)))
+            # "opened" is the label that this line adds, or "" if it adds none.
             token.meta = {
                 "labels": tuple(labels),
-                "opened": labels[-1] if labels != before[: len(labels)] else "",
+                "opened": labels[-1] if labels != previous_labels[: len(labels)] else "",
                 "containers": page.stacks[int(number)] if number.isdecimal() else (),
             }
     return list(_flatten(Node(tokens).children, (), ()))
@@ -133,6 +142,7 @@ def _simplify_html(tokens: Iterable[Token]) -> None:
 
 
 def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
+    """Return the numbers of the lines of indented code, from 0; none on a page that indents to show nesting."""
     if is_mdx or _CONTAINER.search(text) or not ("    " in text or "\t" in text):
         return set()
     spans = [token.map for token in _PARSER.parse(text) if token.type == "code_block" and token.map]
@@ -149,6 +159,7 @@ def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[
             block = Block(labels, node, containers)
             yield from _open_definitions(block) if node.type == "dl" else _open_admonition(block)
 
+        # A label line may be nested in this node, as in a list. The last one applies to the nodes that follow.
         for label_line in (inner for inner in node.walk() if inner.type == "labels"):
             labels = tuple(dict.fromkeys((*outer_labels, *label_line.meta["labels"])))
             containers = tuple(dict.fromkeys((*outer, *label_line.meta["containers"])))
@@ -233,6 +244,7 @@ def list_pieces(block: Node) -> list[str]:
 
 
 def _render_rows(table: Node) -> list[str]:
+    """Return each row with its column names, as in `Country: UK | Days: 25`, or the header if there are no rows."""
     names, *rows = ([render(cell) for cell in row.children] for part in table.children for row in part.children)
     if not rows:
         return [" | ".join(filter(None, names))]

@@ -37,13 +37,17 @@ _MARKUP = re.compile(
     re.MULTILINE | re.VERBOSE,
 )
 _CLOSED_NAME = re.compile(r"(?:[<%] ?/ ?|\{%-? *+end)([\w.-]++(?:/[\w-]++)?)")
+"""The name in a closing tag: `</Tab>`, `{{< /tab >}}` or `{% endtab %}`."""
 _TEMPLATE = re.compile(r"(/ ?|end)?([\w./-]*+)(.*)", re.DOTALL)
+"""The inside of a template tag. The groups are the closing prefix, if any, the name, and the arguments."""
 _DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
 """What follows the colons: `note Title`, `note[Title]`, `{note} Title` or `{.callout-note title="Title"}`."""
 _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
+"""What may precede a block on its line: indentation, quote signs, and a list marker."""
 _SPACES = re.compile(r"[ \t]*+")
 _SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
+"""An MDX expression that is only a string, such as `{"text"}`."""
 _STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
 """`Step` of Mintlify, `step` of GitBook, `Steps.Item` or `TutorialStep`."""
 _STEP_GROUP = re.compile(r"(?:steps|stepper)$", re.IGNORECASE)
@@ -90,6 +94,12 @@ def label_containers(
 
 
 class _Rewriter:
+    """Tracks the open containers while a page is rewritten from top to bottom.
+
+    `edit` passes each match of `_MARKUP` to the method for its group, along with the margin from `_find_margin`. That
+    method returns an `Edit`, or None to leave the match as it is.
+    """
+
     def __init__(self, text: str, *, is_mdx: bool, by_paragraph: bool) -> None:
         self.stacks: list[tuple[Container, ...]] = []
         self._by_paragraph = by_paragraph
@@ -100,6 +110,7 @@ class _Rewriter:
         self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}
+        """The margin at each position right after a block's tag, so that a second tag there begins a block, too."""
         self._failures = 0
 
     def edit(self, match: re.Match[str]) -> Edit | None:
@@ -138,6 +149,7 @@ class _Rewriter:
         return "" if self._ends_line(end) else self._text[match.start() : end], end
 
     def _read_directive(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        """Open a container at `:::note Title`, or close one at a bare `:::`."""
         sign = match[0][0]
         if self._ends_line(match.end()):
             return self._close(sign, match.end())
@@ -160,6 +172,7 @@ class _Rewriter:
         return self._open(container, directive.end())
 
     def _read_summary(self, match: re.Match[str], _margin: str | None) -> Edit | None:
+        """Reopen the innermost container, normally `<details>`, with the text of its `<summary>` as the label."""
         summary = _SUMMARY.match(self._text, match.end())
         if summary is None or not self._stack:
             return None
@@ -168,6 +181,7 @@ class _Rewriter:
         return self._open(details, summary.end())
 
     def _read_element(self, match: re.Match[str], margin: str | None) -> Edit | None:
+        """Read an opening, closing or self-closing tag of HTML or JSX, such as `<Tab label="UK">`."""
         name = match[0].lstrip("</")
         end = self._find_script_end(match.end(), ">")
         if end is None:
@@ -207,8 +221,10 @@ class _Rewriter:
         return container.label
 
     def _open_template(self, match: re.Match[str], name: str, source: str, margin: str | None) -> Edit | None:
+        """Open a template tag's container. A condition, such as `{% if enterprise %}`, is its own label."""
         is_condition = name in {"if", "ifversion", "unless"}
         if margin is None or (is_condition and not self._ends_line(match.end())):
+            # The tag stays in its sentence, but is tracked so that its end tag closes no outer container.
             self._open(Container(name, "", None), match.end())
             return None
         if is_condition:
@@ -282,6 +298,7 @@ class _Rewriter:
         return f"\n{margin}\n{margin}{line}", end
 
     def _write_labels(self, margin: str, end: int) -> Edit:
+        """Return a label line for the containers that are open now, and record them in `stacks`."""
         containers = tuple(container for container in self._stack if container.margin is not None)
         labels = LABEL_SIGN.join(container.label for container in containers if container.label)
         line = f"{LABEL_SIGN}{len(self.stacks)}{NUMBER_SIGN}{labels}"

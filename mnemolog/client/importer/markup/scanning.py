@@ -29,6 +29,9 @@ def rewrite_prose(
     """Apply `edit` to each match outside code. `code_lines` are the numbers of the lines of indented code, from 0."""
     pieces = []
     position = line = 0
+
+    # Handle whichever comes first: code, which is passed over whole, or a match. Each search result is reused until the
+    # position has passed it, so that the page is not searched again for every match.
     code, match = _CODE.search(text), pattern.search(text)
     while first := min(filter(None, (code, match)), key=re.Match.start, default=None):
         line += text.count("\n", position, first.start())
@@ -51,15 +54,15 @@ def rewrite_prose(
 def unwrap_mdx_blocks(text: str) -> str:
     """Remove the fences named `mdx-code-block`, whose content Docusaurus renders as part of the page."""
     pieces = []
-    copied = position = 0
+    copied_until = position = 0
     while code := _CODE.search(text, position):
         position = code.end()
         if code["fence"]:
             content_end, position = _find_fence_end(code)
             if code["info"] == "mdx-code-block":
-                pieces += [text[copied : code.start()], text[code.end() : content_end]]
-                copied = position
-    return "".join(pieces) + text[copied:]
+                pieces += [text[copied_until : code.start()], text[code.end() : content_end]]
+                copied_until = position
+    return "".join(pieces) + text[copied_until:]
 
 
 def find_indent(match: re.Match[str]) -> str | None:
@@ -75,6 +78,10 @@ def write_fence(code: str, indent: str) -> str:
 
 
 def _read_code(start: re.Match[str]) -> Edit | None:
+    """Return an edit that passes over the code at a match of `_CODE`; None for an escape or an unpaired backtick.
+
+    The code stays unchanged, except that `highlight` tags become a fence.
+    """
     text = start.string
     if start["fence"]:
         _, end = _find_fence_end(start)
@@ -101,5 +108,6 @@ def _find_fence_end(start: re.Match[str]) -> tuple[int, int]:
         if fence and fence.startswith(start["fence"]) and len(closing[0]) - len(fence) < indent + 4:
             return closing.span()
         if not fence and is_nested:
+            # The list or quote has ended, which closes the fence without a closing line.
             return closing.start(), closing.start()
     return len(start.string), len(start.string)

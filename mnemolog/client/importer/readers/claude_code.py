@@ -34,12 +34,16 @@ _COMMAND = re.compile(
     r"(?:<command-message>[^<]*</command-message>\s*)?<command-args>(.+)</command-args>",
     re.DOTALL,
 )
+"""A slash command with arguments: `<command-name>/review</command-name><command-args>the API</command-args>`."""
 _BARE_COMMAND = re.compile(r"/[\w:-]+")
 _REFUSAL = re.compile(r"The user doesn't want to [^\n]*the user said:\s*(.+)", re.DOTALL)
+"""The result of a tool call that the user has refused. The group is the reason that they typed."""
 _INTERNAL = ("isMeta", "isCompactSummary", "isApiErrorMessage")
 _TITLES = ("customTitle", "aiTitle", "summary")
+"""The fields that may have a session's title, best first."""
 _QUEUE = "queue-operation"
 _QUEUE_LENGTH = 20
+"""How many of the latest queued prompts each step is compared with."""
 _REQUEST_COPY = "api-request-blob"
 """A second copy of a message as the model received it, with system text and the hooks' additions."""
 
@@ -176,6 +180,7 @@ def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[
         return quoted or [max(waiting)]
 
     if step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system"):
+        # The empty strings add a line break at both ends, so that only whole lines match.
         # The user has taken a prompt back to edit it, or it has become a step, perhaps joined with others.
         lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
         return [index for index, prompt in waiting.items() if len(prompt) < len(lines) and f"\n{prompt}\n" in lines]

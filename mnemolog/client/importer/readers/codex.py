@@ -49,6 +49,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
         yield Skipped(len(rows), cause="subagent")
         return
 
+    # Model input is read only for a role without events, or each message would be imported twice.
     roles_with_events = {_EVENT_ROLES.get(find_name(_find_payload(row), "type")) for row in rows}
     messages: list[ExportedMessage] = []
     for row in rows[1:]:
@@ -65,6 +66,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _find_payload(record: Fields) -> Fields:
+    """Return the innermost object of a line: a completed item, the payload, or else the line itself."""
     payload = as_dict(record.get("payload")) or record
     return as_dict(payload.get("item")) if payload.get("type") == "item_completed" else payload
 
@@ -79,6 +81,7 @@ def _extract_speech(payload: Fields, role: str) -> str:
 
 
 def _roll_back(messages: list[ExportedMessage], turns: object) -> None:
+    """Remove the last turns in place. A turn begins with a user's message."""
     remaining_turns = turns if isinstance(turns, int) else 0
     while remaining_turns > 0 and messages:
         if messages.pop().role == "user":

@@ -31,6 +31,7 @@ _ROLES = {"user": "user", "gemini": "assistant"}
 _FILE_CONTENTS = "\n--- Content from referenced files ---"
 _CONTEXTS = ("<session_context>", "<hook_context>")
 _SUMMARY_RECEIPT = "Got it. Thanks for the additional context!"
+"""The fixed reply that Gemini CLI puts after a summary of the history."""
 
 
 def begins(record: Fields) -> bool:
@@ -86,6 +87,7 @@ class _Transcript:
     def __init__(self) -> None:
         self.messages: dict[str, Fields] = {}
         self._forgotten: set[str] = set()
+        """The ids of messages that the model no longer has, but that stay in the transcript."""
 
     def rewind(self, first: str) -> None:
         """Take back a message and all after it."""
@@ -112,25 +114,34 @@ class _Transcript:
 
         Gemini CLI often writes the messages that the model keeps again, with new ids and timestamps.
         """
+        # A message's content is its (type, text). Only messages after the last removed one can be copies.
         originals = defaultdict(list)
         later_messages: list[tuple[str, tuple[str, str]]] = []
-        for name, message in self.messages.items():
+        for message_id, message in self.messages.items():
             text = _clean_text(extract_text(message.get("content"))).strip()
-            if name in removed:
-                originals[find_name(message, "type"), text].append(name)
+            if message_id in removed:
+                originals[find_name(message, "type"), text].append(message_id)
                 later_messages = []
             elif text:
-                later_messages.append((name, (find_name(message, "type"), text)))
+                later_messages.append((message_id, (find_name(message, "type"), text)))
 
-        copies = {originals[content].pop(): name for name, content in reversed(later_messages) if originals[content]}
+        # Map each original's id to its copy's id, pairing equal messages from the end.
+        copies = {
+            originals[content].pop(): message_id
+            for message_id, content in reversed(later_messages)
+            if originals[content]
+        }
         if 2 * len(copies) > len(later_messages):  # Otherwise somebody has only said the same twice.
-            copy_names = set(copies.values())
+            copy_ids = set(copies.values())
             self.messages = {
-                copies.get(name, name): message for name, message in self.messages.items() if name not in copy_names
+                copies.get(message_id, message_id): message
+                for message_id, message in self.messages.items()
+                if message_id not in copy_ids
             }
 
 
 def _clean_text(text: str) -> str:
+    """Return a text without attached file contents, or "" if Gemini CLI wrote it only for the model."""
     is_for_the_model = text.lstrip().startswith(_CONTEXTS) or text == _SUMMARY_RECEIPT or _is_summary(text)
     return "" if is_for_the_model else text.partition(_FILE_CONTENTS)[0]
 

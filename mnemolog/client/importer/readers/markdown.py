@@ -1,6 +1,9 @@
 """A Markdown file, such as `MEMORY.md`: each paragraph and each item of a list is a memory.
 
 A memory is recalled alone, so its text begins with its headings and with the line that introduces its list.
+
+That line is the *lead*. Under `# Food`, the lead `Avoid:` and the item `- nuts` give "Food / Avoid: nuts". A memory's
+key is a hash of this text, so any change to the format makes the next import replace stored memories.
 """
 
 from __future__ import annotations
@@ -26,10 +29,12 @@ _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]
 _CLOSING_HASHES = re.compile(r" #{1,6}$")
 _FIELD = re.compile(r"[\w-]+:")
 _BOLD_LEVEL = 7
+"""The heading level of a bold label: below Markdown's six."""
 _SENTENCE_WORDS = 3
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
+"""The space between two sentences. Requiring four word characters rules out abbreviations such as "Dr."."""
 _LONGEST_LEAD_CHARACTERS = 300
 _LONGEST_HEADING_CHARACTERS = 1_000
 
@@ -136,6 +141,8 @@ def hide_comments(memories: Iterable[ExportedMemory], lines: Sequence[str]) -> I
         if visible.comments and memory.key not in visible_keys:
             for hidden in (*visible.comments, *longest_first):
                 text = text.replace(hidden, "")
+
+        # Drop a changed memory if no letter is left after its headings.
         if text == memory.text:
             yield memory
         elif any(map(str.isalpha, text.split(f"{memory.metadata.get('section')}: ", 1)[-1])):
@@ -165,6 +172,7 @@ def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
 
 
 def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
+    """Yield the right-stripped lines after any YAML front matter. If that is never closed, it counts as text."""
     rest = map(str.rstrip, lines)
     head = [next(rest, ""), next(rest, "")]
     if head[0] == "---" and _FIELD.match(head[1]):
@@ -241,18 +249,20 @@ def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | N
 
 def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
     """Yield the blocks that have text, and the headings that are sentences with nothing under them."""
-    bare = _Section()
+    empty_section = _Section()
     for section, members in groupby(blocks, key=attrgetter("section")):
-        if section.level <= bare.level:
-            yield from _recover_sentence(bare)
-        bare = section
+        if section.level <= empty_section.level:
+            yield from _recover_sentence(empty_section)
+        # The section counts as empty until one of its blocks has text.
+        empty_section = section
         for block in _end_bold_label(section, (block for block in members if block.text)):
-            bare = _Section()
+            empty_section = _Section()
             yield block
-    yield from _recover_sentence(bare)
+    yield from _recover_sentence(empty_section)
 
 
 def _recover_sentence(bare: _Section) -> Iterator[_Block]:
+    """Yield an empty section's heading as a block if it reads like a sentence, such as `## Never call at night`."""
     heading = bare.headings.get(bare.level, "")
     is_sentence = heading.endswith(_SENTENCE_ENDS) or len(heading.split()) >= _SENTENCE_WORDS
     if bare.level > 1 and is_sentence and not heading.endswith(_COLONS):

@@ -35,6 +35,7 @@ from mnemolog.domain.page_subjects import SUBJECT
 _TEXT_FIELDS = ("memory", "content", "text")
 _PARSED_FIELDS = {"id", "agent_id", "agent", *_TEXT_FIELDS, *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
+"""Internal fields of Mem0 and OpenMemory, which do not become metadata."""
 _NEVER = "2199-12-31"
 """Databases write a far-future date for "never", and mnemolog stores no expiry beyond this date."""
 
@@ -91,6 +92,7 @@ def _parse_table_row(row: TableRow, source: Source) -> Item:
 
 
 def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:
+    """Return a row in its newest shared form, whose text begins with the cells that say what it is about."""
     fields, cells, subject = row.with_subject
     memory = _make_memory(fields, source)
     # In a subject, a `state` or a `score` is not Mem0's bookkeeping.
@@ -144,8 +146,9 @@ def _find_expiry(fields: Fields, source: Source) -> str | None:
     """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
     for name in EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
-            is_day = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
+            # Midnight is exact if the export wrote a time of day or a Unix timestamp.
+            is_date_only = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
             if time >= _NEVER:
                 return None
-            return (datetime.fromisoformat(time) + timedelta(days=is_day)).isoformat()
+            return (datetime.fromisoformat(time) + timedelta(days=is_date_only)).isoformat()
     return None

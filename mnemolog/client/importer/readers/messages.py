@@ -39,13 +39,13 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the conversation. If its messages name several users, each gets their own part."""
     turns = [as_dict(turn) for turn in _find_turns(record) or as_list(record.get("messages"))]
 
-    parts: dict[str, list[ExportedMessage | Skipped]] = {}
+    messages_by_user: dict[str, list[ExportedMessage | Skipped]] = {}
     hints: dict[str, set[OwnerHint]] = {}
     for turn, user in zip(turns, _assign_turns(record, turns), strict=True):
-        parts.setdefault(user, []).append(parse_message(turn, source))
+        messages_by_user.setdefault(user, []).append(parse_message(turn, source))
         hints.setdefault(user, set()).update(find_owner_hints(turn))
 
-    for user, messages in parts.items():
+    for user, messages in messages_by_user.items():
         yield from add_owner_hints(build_chat({**record, "user_id": user}, messages, source), frozenset(hints[user]))
 
 
@@ -54,6 +54,7 @@ def _assign_turns(record: Fields, turns: Sequence[Fields]) -> Iterator[str]:
     record_owner, *owners = _find_owners([record, *turns])
     speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
 
+    # Turns before the first named speaker belong to the record's owner, or else to the first user who is named.
     last_speaker = next(filter(None, (record_owner, *speakers, *owners)), "")
     for speaker, owner in zip(speakers, owners, strict=True):
         last_speaker = speaker or last_speaker
@@ -86,5 +87,6 @@ def _find_owners(records: Sequence[Fields]) -> list[str]:
 
 
 def _find_turns(record: Fields) -> list[object]:
+    """Return the first list under a common field name that has a message with a known role, or []."""
     lists = (as_list(record.get(name)) for name in ("messages", "conversations", "conversation", "items", "history"))
     return next((turns for turns in lists if any(find_role(as_dict(turn)) for turn in turns)), [])

@@ -48,7 +48,11 @@ Path = tuple[Scope, ...]
 
 @dataclass(slots=True)
 class _Frame:
-    """An open container, and the current `path` in it. Its headings cannot replace the first `fixed` scopes."""
+    """An open container, and the current `path` in it. Its headings cannot replace the first `fixed` scopes.
+
+    `is_in_sequence` means that it or an outer container may be a step or a group of steps. In such a group,
+    `step_level` is the level of the headings that count as steps (0 before the first), and `step_count` numbers them.
+    """
 
     container: Container
     path: Path = ()
@@ -89,6 +93,7 @@ def find_common_path(paths: Sequence[Path]) -> Path:
 
 
 def _is_bare(heading: Block, following: Block | None) -> bool:
+    """Return whether a heading is last, or directly followed by a heading that is not below it."""
     return following is None or (following.node.type == "heading" and following.node.tag <= heading.node.tag)
 
 
@@ -121,6 +126,7 @@ class _Outline:
         del self._frames[len(containers) + 1 :]
 
     def _open(self, container: Container, outer: _Frame) -> _Frame:
+        """Return the frame for a container within `outer`. A step or a label adds a scope to the path."""
         label = container.label
         is_unknown = not tags.is_independent(container.name) and not is_question(label)
         may_be_step = container.is_step or (is_unknown and self._name_counts[container.name] > 1)
@@ -139,6 +145,7 @@ class _Outline:
         frame = self._frames[-1]
         level, name = read_heading(heading.node)
         if level == 1 and frame.container.may_be_code:
+            # In code, a line that begins with "#" is a comment.
             return make_paragraph(f"# {render(heading.node)}")
 
         kept_scopes = [scope for scope in frame.path[frame.fixed :] if scope.level < level]
@@ -157,6 +164,7 @@ class _Outline:
         return None
 
     def _heads_nothing(self, heading: Block, following: Block | None) -> bool:
+        """Return whether a heading has no content, and should be kept as a paragraph so that its text is not lost."""
         depth = len(self._frames) - 1
         is_numbered = find_step_number(render(heading.node)) is not None
         if following is None:

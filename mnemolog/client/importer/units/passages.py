@@ -59,6 +59,7 @@ class Passage:
         return bodies
 
     def _list_rows(self) -> list[str]:
+        """Return a body for each table row. A short lead is repeated in each; a long one gets its own body."""
         if len(self.lead) > LABEL_CHARACTERS:
             return [self.lead, *(f"{ONE_ROW} {row}" for row in self.pieces)]
         return [f"{self.lead} {ONE_ROW} {row}".strip() for row in self.pieces]
@@ -164,8 +165,10 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
             or passage.labels == introduction.labels
             or not is_within(passage.labels, introduction.labels)
         ):
+            # This passage is not in a container below the introduction, so it ends that, and may be the next one.
             introduction = passage if passage.introduces else None
         elif not is_within(joined[-1].labels, passage.labels):
+            # This is a container's first passage. Once copied, the introduction is no longer needed by itself.
             passage.lead = f"{introduction.lead}\n\n{passage.lead}".strip()
             if joined[-1] is introduction:
                 joined.pop()

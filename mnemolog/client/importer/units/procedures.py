@@ -61,6 +61,7 @@ def join_procedures(passages: Sequence[PlacedPassage]) -> None:
 
 
 def _include(placed: PlacedPassage, depth: int) -> None:
+    """Flag a passage as part of a procedure, and keep its scopes from `depth` on from starting their own sections."""
     placed.is_in_procedure = True
     for scope in placed.path[depth:]:
         scope.is_apart = False
@@ -86,11 +87,13 @@ def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Ste
 
         if previous is not None and step.start - previous.start <= _MAX_STEP_PASSAGES:
             yield previous, step
+        # Only a number that starts or continues a count can have a next step. A stray "7." cannot.
         if previous is not None or number <= 1:
             siblings[step.path, step.label] = latest = step
 
 
 def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
+    """Yield each numbered scope and line, in the page's order."""
     ends = {scope: index + 1 for index, placed in enumerate(passages) for scope in placed.path}
     for index, placed in enumerate(passages):
         for depth, scope in enumerate(placed.path):

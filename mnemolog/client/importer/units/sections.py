@@ -9,6 +9,9 @@
        Warning: This cannot be undone.
        2. Phone the bank.
        [Abroad: Dial +44 first.]
+
+The stages are: blocks, passages (see `passages`), fragments, bundles of fragments that should stay together, and parts,
+each of which becomes a unit. `outline` defines scopes and paths.
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ def list_units(blocks: Sequence[Block], title: Block | None) -> list[Unit]:
     for fragment in _list_fragments(_pass_leads(passages)):
         sections[_find_section(fragment.path)].append(fragment)
 
+    # A section may resume after a nested one, so the units are keyed by position to restore the page's order.
     units = {}
     for section, fragments in sections.items():
         for parts in _pack_section(fragments, len(section)):
@@ -88,6 +92,7 @@ def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
 
 
 def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
+    """Split long passages into parts, and tables outside steps into rows."""
     fragments: list[_Fragment] = []
     for placed in passages:
         is_in_step = placed.is_in_procedure and not any(map(_may_be_chapter, _list_headings(placed.path)))
@@ -162,6 +167,7 @@ def _can_join(part: _Part, bundle: _Part) -> bool:
 
 
 def _fits(part: _Part) -> bool:
+    """Return whether fragments fit into one unit, counting separators and the names of scopes that are not apart."""
     has_steps = any(fragment.is_in_procedure for fragment in part)
     scopes = {scope for fragment in part for scope in fragment.path if not scope.is_apart}
     size = sum(len(fragment.text) + len("\n\n") for fragment in part) + sum(len(scope.text) for scope in scopes)
@@ -181,6 +187,7 @@ def _find_path(part: _Part) -> Path:
 
 
 def _make_unit(part: _Part, part_name: str) -> Unit:
+    """Return a part's unit. `part_name` labels it as incomplete, and is "" if the section has only this part."""
     path = _find_path(part)
     headings = tuple(_name_heading(scope) for scope in path if scope.kind != "label")
     labels = tuple(scope.text for scope in path if scope.kind == "label")
@@ -189,6 +196,7 @@ def _make_unit(part: _Part, part_name: str) -> Unit:
 
 
 def _name_heading(scope: Scope) -> str:
+    """Return a scope's text. A step without a title, such as "2.", becomes "Step 2"."""
     number = scope.text.removesuffix(".")
     return f"Step {number}" if scope.kind == "step" and number.isdecimal() else scope.text
 
