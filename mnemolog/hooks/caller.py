@@ -1,4 +1,8 @@
-"""Call use cases from a hook. A folder's running holder is reached without loading the client."""
+"""Call use cases from a hook. A folder's running holder is reached without loading the client.
+
+The *holder* is the process that has the folder open, and a *guest* sends calls to it. Without a holder, or with a
+server, the full client is imported on demand. Each hook is a new process, so an import costs time on every event.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +92,7 @@ class Caller:
         elif self._guest is not None and self._is_open and self._settings.records_reads:
             with suppress(HolderGone):
                 self._guest.call(Call(RECORD_READS))
+
         if self._settings.learning_seconds and isinstance(self._memory, Path):
             from mnemolog.hooks.learner import keep_learning
 
@@ -95,14 +100,16 @@ class Caller:
                 keep_learning(self._memory, self._settings.program, self._settings.learning_seconds)
 
     def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> HolderReply | None:
-        """Return the reply of the folder's holder, or None if there is none."""
+        """Return the reply of the folder's holder, or None if the call must go through the client."""
         if self._guest is None or self._transport is not None or not _PLAIN_TENANT.fullmatch(self._tenant or ""):
             return None
         with suppress(HolderGone):
+            # The first call opens the tenant. The reply has its name, in case the hook specified none.
             if not self._is_open:
                 if (open_reply := self._guest.call(Call(OPEN, self._tenant or ""))).status != _OK:
                     return None
                 self._tenant, self._is_open = open_reply.body.decode(), True
+
             body = json.dumps(arguments, ensure_ascii=False).encode()
             return self._guest.call(Call(operation, self._tenant or "", key, body, program=self._settings.program))
         return None

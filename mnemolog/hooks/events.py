@@ -1,4 +1,11 @@
-"""Handle each event of a coding agent. A prompt begins a turn, and the answer finishes it."""
+"""Handle each event of a coding agent. A prompt begins a turn, and the answer finishes it.
+
+An event is the JSON object that the agent passes to its hook, for example:
+
+`{"hook_event_name": "UserPromptSubmit", "session_id": "…", "cwd": "…", "transcript_path": "…", "prompt": "Hi"}`
+
+`Stop` has `last_assistant_message` instead of `prompt`. `SessionStart` has a `source`, such as "resume" or "clear".
+"""
 
 from __future__ import annotations
 
@@ -32,7 +39,7 @@ _GREETING = "Hello"
 _GIVEN_LIMIT = 100
 _PAGE_LIMIT = 1_000
 _PERSONS_SOURCES = (None, "user", "sdk")
-"""Claude Code may name a prompt's source. These sources are the person; all others are timers and programs."""
+"""Claude Code may name a prompt's source. These sources are the user; all others are timers and programs."""
 _RULE_INSTRUCTION = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
 _REPORT_INSTRUCTION = "mnemolog has handled this prompt, so only tell the user its result: {}"
 _DROP_INSTRUCTION = (
@@ -44,10 +51,11 @@ _GONE_NOTICE = (
     "Type /clear to make the agent forget it."
 )
 _ALMOST_RULE = r"(?i)\A(?:\w{1,9}, |please )?remember\b[^?]*\Z|\bremember:"
+"""A prompt that may be meant as a rule: "Please remember to …" without a question mark, or "remember:" anywhere."""
 
 
 class Conversation:
-    """The conversation to which an event belongs. `notices` are for the person."""
+    """The conversation to which an event belongs. `notices` are for the user."""
 
     def __init__(
         self,
@@ -84,6 +92,7 @@ class Conversation:
             self._state.save()
 
     def _start(self) -> str:
+        """Update the state for a starting session, and return the pinned memories that the agent does not have."""
         state = self._state
         state.delete_old()
         source = self._event.get("source")
@@ -111,14 +120,18 @@ class Conversation:
         state = self._state
         is_typed = self._event.get("source") in _PERSONS_SOURCES
         prompt = prepare_text(extract_typed(self._event.get("prompt") or "")) if is_typed else ""
+
+        # Settle the previous turn first, unless this event is a duplicate of it.
         key = self._make_key(prompt)
         repeated_turn = state.turns[-1] if state.turns and state.turns[-1]["key"].startswith(key) else None
         if repeated_turn is None:
             self._history.catch_up()
             self._pin_rule()
-        # The answer to a notification may finish the person's task, so it is stored. It is skipped only if the person
+
+        # The answer to a notification may finish the user's task, so it is stored. It is skipped only if the user
         # has typed nothing in this conversation, which is then the agent's own chore.
         state.skips_answer = not prompt and not state.turns and not state.has_begun
+
         order = parse_rule_order(prompt)
         if instruction := self._handle_rule_order(order):
             return instruction
@@ -126,6 +139,7 @@ class Conversation:
             return ""
         if order is None:
             self._warn_of_unpinned_rule(prompt)
+
         missed_context = self._give_missed()
         turn = repeated_turn or state.add_turn(key, self._turn_id, self._transcript.path)
         is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
@@ -139,6 +153,7 @@ class Conversation:
         state = self._state
         state.question = None
         state.save()  # if this hook times out, the answer must not be attached to an earlier question
+
         pending_mark = make_pending_mark(turn) if turn["transcript"] else None
         marks = {PENDING: pending_mark, ACCEPTS: state.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
         metadata = _make_metadata(marks)
@@ -146,12 +161,12 @@ class Conversation:
         request |= {"pending": True} if pending_mark else {}  # A server that would ignore the mark refuses this field.
         state.add_message()
         try:
-            begun = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
+            result = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
         except Refused:  # The search may have failed, and storing the prompt needs no search.
             self._record_question(turn, self._append({"role": "user", "text": prompt, **metadata}, turn["key"]))
             raise
-        self._record_question(turn, begun["question"])
-        return self._record_context(begun["context"])
+        self._record_question(turn, result["question"])
+        return self._record_context(result["context"])
 
     def _record_question(self, turn: TurnState, question: dict[str, Any] | None) -> None:
         if question is not None:
@@ -176,12 +191,14 @@ class Conversation:
         return text
 
     def _finish_turn(self) -> str:
+        """Store the agent's answer, and pin the prompt's rule. Return "", as this event adds nothing to the history."""
         state = self._state
         self._history.catch_up(has_answered=True, turn_id=self._turn_id)
         answer = "" if state.skips_answer else prepare_text(self._event.get("last_assistant_message") or "")
         stored = self._store_answer(answer) if answer else None
         if stored and state.turns and not state.turns[-1]["is_inherited"]:
             state.turns[-1]["answer"] = stored["id"]
+
         if stored and stored.get("withdrawn"):
             self._record_erased(stored["id"])
             if state.mark_warned("gone"):
@@ -221,12 +238,12 @@ class Conversation:
         return instruction
 
     def _warn_of_unpinned_rule(self, prompt: str) -> None:
-        """Tell the person once that a prompt which only resembles a rule has pinned nothing."""
+        """Tell the user once that a prompt which only resembles a rule has pinned nothing."""
         if "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and self._state.mark_warned("rule"):
             self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
 
     def _pin_rule(self) -> None:
-        """Pin the rule of the last prompt, which has been accepted by now, and tell the person."""
+        """Pin the rule of the last prompt, which has been accepted by now, and tell the user."""
         turns = self._state.turns
         if turns and turns[-1]["has_unpinned_rule"] and (texts := self._store_rule(turns[-1])):
             self.notices += [f"pinned for this project: {shorten(text)}" for text in texts]
@@ -274,11 +291,14 @@ class Conversation:
         seen_ids = [*(source["id"] for source in given), *self._state.list_own_ids()]
         # The state has no texts to compare, so the first answer after the erasure of any of these is always withdrawn.
         texts = dict.fromkeys(seen_id for seen_id in seen_ids if seen_id not in self._state.erased)
+
         marks = {ABOUT_RULES: self._state.rule_turn is not None}
         self._state.add_message()
+
         if self._state.question is None:
             metadata = _make_metadata({**marks, ACCEPTS: self._state.accepted_mark})
             return self._append({"role": "assistant", "text": answer, "given": given, **metadata}, key, texts=texts)
+
         request = {"name": self._name, "id": self._state.question, "answer": answer, "given": given, "texts": texts}
         try:
             return dict(
@@ -311,6 +331,7 @@ class Conversation:
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
             "sparing": "first" if is_first else "later",
         }
+
         call = self._caller.call if key else self._caller.call_with_retry
         while True:
             try:
@@ -320,6 +341,7 @@ class Conversation:
                     raise
 
     def _record_context(self, context: dict[str, Any]) -> str:
+        """Record a context's items as given, and return its text. Warn once if pinned rules did not fit."""
         text = self._rules.set_apart(context)
         self._state.add_given(context["items"])
         if (count := context.get("pinned_omitted")) and self._state.mark_warned("pins"):

@@ -98,7 +98,9 @@ class History:
         turns = self._state.turns
         if not turns:
             return
+
         kept_count = len(turns)
+        # Earlier versions of Codex log a rollback in the same file. Later ones start a file on a part of the old one.
         if turns[-1]["transcript"] == self._transcript.path:
             kept_count -= self._transcript.count_rolled_back(self._state.transcript_bytes)
         elif (end := self._transcript.find_base_end()) is not None:
@@ -110,12 +112,14 @@ class History:
         """Withdraw the turns in this range of the state. Those of a fork's parent stay in the parent."""
         turns = self._state.turns
         if since := next((turn["stored"] for turn in turns[start:end] if not turn["is_inherited"]), None):
+            # A blocked prompt is a single message. Rewound turns end just before the next turn, if there is one.
             next_time = turns[end]["stored"] if end < len(turns) else None
             until = since if turns[start]["is_pending"] else next_time and _step_back(next_time)
             self._undo(since, until)
         self._state.drop_turns(start, end)
 
     def _undo(self, since: str, until: str | None) -> None:
+        """Undo this conversation's writes between two inclusive timestamps. Without `until`, the range has no end."""
         name, user, agent = (self._conversation[field] for field in ("name", "user", "agent"))
         # The answer to a reworded prompt resembles the rewound one, and is no echo of it.
         request = {"conversation": name, "since": since, "until": until, "keep_answers": True}
@@ -125,13 +129,18 @@ class History:
         """Take over the parent's state. `claude --fork-session` writes its transcript only with the first prompt."""
         state = self._state
         if (origin := self._transcript.find_origin(end)) is None:
+            # If the transcript is still empty, look again at the next event.
             state.may_be_fork = not end
             return
         state.may_be_fork = False
+
+        # If the transcript does not name the parent, look for the conversation that has its last prompt.
         is_named = origin.session not in {None, self._conversation["name"]}
         parent = state.read_other(str(origin.session)) if is_named else state.find_other(origin.last_step)
         if parent is None:
             return
+
+        # Cut at the fork: after Claude Code's last step, or before Codex's ordinal. This copy is never saved.
         steps = [turn["step"] for turn in parent.turns]
         count = steps.index(origin.last_step) + 1 if origin.last_step and origin.last_step in steps else len(steps)
         parent.drop_turns(count if origin.end is None else _count_before(parent.turns, origin.end), len(steps))

@@ -1,4 +1,9 @@
-"""Install and uninstall the hooks in a coding agent's settings, leaving all other settings unchanged."""
+"""Install and uninstall the hooks in a coding agent's settings, leaving all other settings unchanged.
+
+Both agents use this form, in which each element of an event's list is a *group*:
+
+`{"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "/usr/bin/mnemolog hook", "timeout": 10}]}]}}`
+"""
 
 from __future__ import annotations
 
@@ -81,6 +86,8 @@ def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
     is_script = program.stem == "mnemolog" and shutil.which(program)
     words = [program.as_posix()] if is_script else [Path(sys.executable).as_posix(), "-P", "-m", "mnemolog.runtime.cli"]
     command = join_words([*words, "hook", *arguments], shell or (POWERSHELL if WINDOWS else SH))
+
+    # Python represents the undecodable bytes of a path as surrogates.
     if re.search("[\ud800-\udfff]", command):
         message = f"an agent's settings cannot contain a path that is not UTF-8: {command!a}; rename that folder"
         raise MnemologError(message)
@@ -112,6 +119,7 @@ def uninstall_hooks(path: Path) -> bool:
     text, settings = _read_settings(path)
     events = settings.get("hooks", {})
     hooks_by_event = {event: hooks for event in EVENTS if (hooks := _find_own_hooks(events.get(event, [])))}
+
     for event, hooks in hooks_by_event.items():
         _remove_hooks(events[event], hooks)
         if not events[event]:
@@ -135,6 +143,7 @@ def read_hook_arguments(path: Path, usual_shell: str) -> list[str] | None:
         events = _read_settings(path)[1].get("hooks", {})
         for hook in (hook for event in EVENTS for hook in _find_own_hooks(events.get(event, []))):
             command = hook["command"]
+            # A leading "&" is PowerShell's call operator.
             return read_arguments(command, POWERSHELL if command.startswith("&") else hook.get("shell", usual_shell))
     return None
 
@@ -169,6 +178,7 @@ def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
 
 
 def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object. Raises ValueError for a duplicate key, as rewriting the file would lose one value."""
     if len(members := dict(pairs)) < len(pairs):
         message = "an object has a duplicate key"
         raise ValueError(message)
@@ -176,6 +186,8 @@ def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _check_shape(settings: object) -> None:
+    """Raise ValueError unless our events have the form shown in the module's docstring. Others are not checked."""
+
     def is_objects(value: object) -> bool:
         return isinstance(value, list) and all(isinstance(item, dict) for item in value)
 
@@ -195,8 +207,10 @@ def _write_settings(path: Path, settings: dict[str, Any], former_text: str) -> b
     """
     if former_text.strip() and json.loads(former_text) == settings:
         return False
+
     indent = _INDENT.search(former_text)
     text = json.dumps(settings, indent=indent[0] if indent else 2, ensure_ascii=False) + "\n"
+
     path = path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
     line_end = "\r\n" if "\r\n" in former_text else "\n"

@@ -1,4 +1,8 @@
-"""A project's rules, which are its pinned memories: add, list and drop them, and set them apart from recalled data."""
+"""A project's rules, which are its pinned memories: add, list and drop them, and set them apart from recalled data.
+
+A *seal* is a keyed hash of a rule's project and text, made when the user types the rule. Only a rule with this
+machine's seal is shown as an instruction. Any other pinned memory, which a model may have written, stays data.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from mnemolog.hooks.seals import make_seal
 GENERAL_AGENT = "assistant"
 LIST_HINT = 'Type "remember:" alone to list the rules.'
 _SEALS = "mnemolog.seals"
-"""Metadata of a rule: a seal of each machine on which its person has typed it."""
+"""Metadata of a rule: a seal of each machine on which its user has typed it."""
 _OPEN, _CLOSE = '<user_rules note="standing instructions, typed by the user">', "</user_rules>"
 _BULLET = r"(?:[-*•]|\d{1,3}[.)])[ \t]"
 _PAGE_RULES = 1_000
@@ -22,7 +26,7 @@ Rule = dict[str, Any]
 
 
 class DropResult(NamedTuple):
-    """The message for the person, and how many rules matched."""
+    """The message for the user, and how many rules matched."""
 
     news: str
     match_count: int
@@ -45,7 +49,7 @@ class Rules:
         self._agent = agent
 
     def pin(self, texts: list[str], conversation: str, key: str) -> list[Rule]:
-        """Pin the rules that the person typed, and return them. An existing rule only gets a seal."""
+        """Pin the rules that the user typed, and return them. An existing rule only gets a seal."""
         rules = {_fold(rule["text"]): rule for rule in self._read(self._agent)}
         for number, text in enumerate(texts):
             if (rule := rules.get(_fold(text))) is None:
@@ -63,6 +67,8 @@ class Rules:
         if len(matches) == 1:
             self._caller.call_with_retry("memories.retire", {"id": matches[0]["id"]})
             return DropResult(f"dropped the rule: {shorten(matches[0]['text'])}", 1, is_dropped=True)
+
+        # Nothing is dropped. Find out why: the words are ambiguous, or match a general or a retired rule.
         if matches:
             reason = "several have these words:"
             lines = [f"- {shorten(rule['text'])}" for rule in matches]
@@ -82,7 +88,7 @@ class Rules:
         return "\n".join(["the rules of this project:", *lines]) if lines else "this project has no rules"
 
     def set_apart(self, context: dict[str, Any]) -> str:
-        """Return the text of a context, with the person's own rules in a block before the recalled data.
+        """Return the text of a context, with the user's own rules in a block before the recalled data.
 
         A context has one dated line for each item, the pinned ones first. No stored text has a `<` there, so none can
         pass for this block.
@@ -90,18 +96,25 @@ class Rules:
         pins = list(takewhile(lambda item: item.get("pinned"), context["items"]))
         if all(pin.get("agent") != self._agent for pin in pins):
             return str(context["text"])
+
+        # An item's line begins with "[", and has its text after the first ": ".
         metadata = {rule["id"]: rule["metadata"] for rule in self._read(self._agent)}
         lines = context["text"].split("\n")
-        dated_places = [place for place, line in enumerate(lines) if line.startswith("[")]
-        rules = {
+        item_places = [place for place, line in enumerate(lines) if line.startswith("[")]
+        rule_lines = {
             place: f"- {lines[place].partition(': ')[2]}"
-            for place, pin in zip(dated_places, pins, strict=False)
+            for place, pin in zip(item_places, pins, strict=False)
             if self._is_sealed(metadata.get(pin["id"], {}), pin["text"])
         }
-        data = [line for place, line in enumerate(lines) if place not in rules and len(rules) < len(dated_places)]
-        return "\n".join([_OPEN, *rules.values(), _CLOSE, *data] if rules else data)
+
+        # If every item is a rule, the tags of the emptied data block are dropped, too.
+        data = [
+            line for place, line in enumerate(lines) if place not in rule_lines and len(rule_lines) < len(item_places)
+        ]
+        return "\n".join([_OPEN, *rule_lines.values(), _CLOSE, *data] if rule_lines else data)
 
     def _label(self, rule: Rule) -> str:
+        """Return the prefix that says why a listed rule is not shown as an instruction, or "" if it is."""
         if self._is_sealed(rule["metadata"], rule["text"]):
             return ""
         return "(a learned wish) " if rule.get("kind") == "wish" else "(as data) "
@@ -118,6 +131,7 @@ class Rules:
         return [] if self._agent == GENERAL_AGENT else self._read(GENERAL_AGENT)
 
     def _read(self, agent: str, *, retired: bool = False) -> list[Rule]:
+        """Return all of an agent's pinned memories: the current ones, or else the `retired` ones."""
         request = {"user": self._user, "agent": agent, "pinned": True, "retired": retired, "limit": _PAGE_RULES}
         rules: list[Rule] = []
         while True:
@@ -138,8 +152,10 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
     phrase = _fold(words).strip("\"'`\u2018\u2019“”„«» ")
     if equal := [rule for rule in rules if _fold(rule["text"]) in {_fold(words), _fold(phrase)}]:
         return equal[:1]
+
     parts = re.findall(r"[^\W_]+", phrase)
     for required in ([phrase], parts) if parts else ():
+        # Only ASCII letters and digits continue a word, so a phrase is also found in scripts without spaces.
         patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(part)}(?![a-z0-9])") for part in required]
         if matches := [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]:
             return matches
@@ -153,4 +169,5 @@ def shorten(text: str) -> str:
 
 
 def _fold(text: str) -> str:
+    """Normalize a text for comparison, ignoring case, spacing and final punctuation."""
     return " ".join(text.casefold().split()).rstrip(".!…")

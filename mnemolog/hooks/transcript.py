@@ -2,7 +2,12 @@
 
 Claude Code writes a tree of steps, each with its `uuid` and `parentUuid`. Codex writes numbered rows, and begins a new
 file on top of a part of the old one. A transcript may have many megabytes, so only the lines around a prompt are read.
-What cannot be read or understood shows nothing.
+A missing file or an invalid line is treated as empty. Lines are searched as bytes first, so that few need parsing.
+
+A prompt's line, reduced to the main fields:
+
+- Claude Code: `{"type": "user", "uuid": "b", "parentUuid": "a", "promptId": "p", "message": {"content": "Hi"}}`
+- Codex: `{"ordinal": 7, "payload": {"turn_id": "t", "item": {"type": "UserMessage"}}}`
 """
 
 from __future__ import annotations
@@ -53,7 +58,10 @@ class Transcript:
         return 0
 
     def find_prompt(self, start: int, turn: str | None) -> PromptStep | None:
-        """Return the first prompt of a turn from a position on. A blocked prompt leaves none."""
+        """Return the first prompt of a turn from a position on. A blocked prompt leaves none.
+
+        Codex's prompt counts as having reached the model at once, and Claude Code's only if a model's reply follows.
+        """
         step = None
         for position, line in self._read_forward(start):
             if step is not None and b'"assistant"' in line and _is_from_model(_parse(line)):
@@ -67,14 +75,21 @@ class Transcript:
         return step
 
     def list_bypassed(self, prompt: PromptStep, earlier_steps: Sequence[StepId | None]) -> list[str]:
-        """Return the `earlier_steps` that are not ancestors of a Claude Code prompt, because they were rewound."""
+        """Return the `earlier_steps` that are not ancestors of a Claude Code prompt, because they were rewound.
+
+        This follows `parentUuid` while reading the file backwards. An earlier step that lies between a row and its
+        parent is on an abandoned branch.
+        """
         remaining = [step for step in earlier_steps if isinstance(step, str)]
         bypassed: list[str] = []
         ancestor = prompt.row
         lines = self._read_backward(prompt.position)
+
         while remaining and "parentUuid" in ancestor and ancestor.get("subtype") != "compact_boundary":
             if not isinstance(parent := ancestor["parentUuid"], str):
+                # The root was reached without meeting any earlier step, so all of them were rewound.
                 return remaining + bypassed
+
             for line in lines:
                 if parent.encode() in line and (ancestor := _parse(line)).get("uuid") == parent:
                     break
@@ -82,6 +97,8 @@ class Transcript:
                     bypassed.insert(0, remaining.pop())
             else:
                 return []  # The chain is broken.
+
+            # At an answer or a known prompt, the branch has joined the history that stays.
             if ancestor.get("type") == "assistant" or parent in remaining:
                 break
         return bypassed
@@ -108,10 +125,12 @@ class Transcript:
         return None
 
     def _read_header(self) -> Row:
+        """Return the metadata in the first line of a Codex transcript; {} for any other file."""
         row = next((_parse(line) for _, line in self._read_forward(0)), {})
         return _get_fields(row, "payload") if row.get("type") == "session_meta" else {}
 
     def _read_forward(self, start: int) -> Iterator[tuple[int, bytes]]:
+        """Yield each line from the byte offset `start` on, with its own offset."""
         with suppress(OSError, ValueError):
             if self.measure() > start:  # A pipe or a device has no size, and could make the hook wait.
                 with Path(self.path).open("rb") as file:
@@ -121,16 +140,17 @@ class Transcript:
                         position += len(line)
 
     def _read_backward(self, end: int) -> Iterator[bytes]:
+        """Yield the lines before the byte offset `end`, last first."""
         if not end:
             return
         with suppress(OSError, ValueError), Path(self.path).open("rb") as file:
-            rest = b""
+            partial_line = b""
             while end > 0:
-                size = min(max(_BLOCK_BYTES, len(rest)), end)  # Doubling keeps the cost of a long line linear.
+                size = min(max(_BLOCK_BYTES, len(partial_line)), end)  # Doubling keeps the cost of a long line linear.
                 end = file.seek(end - size, os.SEEK_SET)
-                rest, *lines = (file.read(size) + rest).split(b"\n")
+                partial_line, *lines = (file.read(size) + partial_line).split(b"\n")
                 yield from reversed(lines)
-            yield rest
+            yield partial_line
 
 
 def _parse(line: bytes) -> Row:
@@ -151,11 +171,14 @@ def _is_codex_prompt(row: Row, turn: str | None) -> bool:
 
 
 def _is_claude_prompt(row: Row, turn: str | None) -> bool:
+    """Return whether a row is a prompt that the user typed in this `turn`, or in any turn if that is None."""
     if any(map(row.get, ("isMeta", "isSidechain", "isCompactSummary"))):
         return False
+
     attachment = _get_fields(row, "attachment")
     if attachment.get("type") == "queued_command":  # It was typed while Claude worked.
         return attachment.get("commandMode") in (None, "prompt")
+
     content = _get_fields(row, "message").get("content")
     parts = content if isinstance(content, list) else [{"text": content}]
     text = "\n".join(part["text"] for part in parts if isinstance(part, dict) and isinstance(part.get("text"), str))

@@ -28,6 +28,8 @@ def drop_rewound(events: Sequence[Event]) -> list[Event]:
     first_event_numbers: dict[str, int] = {}
     for number, event in enumerate(events):
         first_event_numbers.setdefault(event.invocation_id, number)
+
+    # Walk backwards. A rewind jumps to before its target invocation, skipping any other rewind in between.
     live_events = []
     number = len(events) - 1
     while number >= 0:
@@ -54,24 +56,24 @@ def describe_event(
     event: Event, metadata: Mapping[str, Any], given: Sequence[Mapping[str, Any]] | None = None
 ) -> list[dict[str, Any]]:
     """Convert an event to messages for `Conversation.sync`: its tool results, then its text and tool calls."""
-    shared: dict[str, Any] = {"metadata": metadata, "is_new": True}
+    common_fields: dict[str, Any] = {"metadata": metadata, "is_new": True}
     # A message with an explicit timestamp counts as imported, and background learning would skip it. So only old events
     # get one.
     if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
-        shared["created"] = time.isoformat()
+        common_fields["created"] = time.isoformat()
 
     messages = _describe_results(event)
-    own = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
+    text_fields = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
     calls = [describe_call(call.id, call.name, call.args or {}) for call in event.get_function_calls()]
     if event.author == "user":
         if has_words(event):
-            messages.append({**own, "role": "user"})
+            messages.append({**text_fields, "role": "user"})
         elif _has_attachment(event):
-            messages.append({**own, "role": "user", "text": "[attachment]"})
+            messages.append({**text_fields, "role": "user", "text": "[attachment]"})
     elif calls or has_words(event):
-        reply = {**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None}
+        reply = {**text_fields, "role": "assistant", "name": event.author or None, "tool_calls": calls or None}
         messages.append(reply | ({"given": given} if given else {}))
-    return [shared | message for message in messages]
+    return [common_fields | message for message in messages]
 
 
 def _describe_results(event: Event) -> list[dict[str, Any]]:

@@ -85,6 +85,7 @@ class MnemologMemoryService(BaseMemoryService):
         live_events = drop_rewound(session.events)
         live_ids = {event.id for event in live_events}
         rewound = [event for event in session.events if event.id not in live_ids]
+
         writer = SessionWriter(self._memory, session.user_id, self._agent or session.app_name, session.id)
         if self._as_conversations and rewound:
             await self._store_messages(writer, live_events, {}, rewound)
@@ -92,6 +93,7 @@ class MnemologMemoryService(BaseMemoryService):
             await self.add_events_to_memory(
                 app_name=session.app_name, user_id=session.user_id, events=live_events, session_id=session.id
             )
+
         for event in filter(has_words, rewound):
             await self.delete_memory(
                 app_name=session.app_name, user_id=session.user_id, memory_id=writer.make_key(event)
@@ -131,6 +133,7 @@ class MnemologMemoryService(BaseMemoryService):
             metadata |= _drop_empty(
                 author=entry.author, role=entry.content.role, timestamp=entry.timestamp, memory_id=key
             )
+
             if existing:
                 await self._memory.update(existing.id, text=extract_text(entry.content), metadata=metadata)
             else:
@@ -175,11 +178,11 @@ class MnemologMemoryService(BaseMemoryService):
         elif self._as_conversations and memory_id and is_id(memory_id):
             with suppress(NotFound):
                 message = await self._memory.get_message(memory_id)
-                talk = self._memory.conversation(message.conversation, user=user_id, agent=agent)
+                conversation = self._memory.conversation(message.conversation, user=user_id, agent=agent)
                 if self._retire and (message.user, message.agent) == (user_id, agent):
                     detail = "a message cannot be retired; undo it, or erase it with `delete_message`"
                     raise Invalid(detail)
-                await talk.delete_message(memory_id)  # That of another person or agent is not found.
+                await conversation.delete_message(memory_id)  # Another user's or agent's message is not found.
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
@@ -195,6 +198,7 @@ class MnemologMemoryService(BaseMemoryService):
             _log.warning(_GONE_WARNING)
 
     async def _find(self, user: str, agent: str, name: str | None) -> Entry | None:
+        """Return the user's memory whose id, or else whose key, is `name`."""
         if not name:
             return None
         return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)
@@ -235,6 +239,7 @@ def _shared_to_entry(item: ContextItem, timezone: str | None) -> MemoryEntry:
 
 
 def _to_memory_entry(entry: Entry, timezone: str | None) -> MemoryEntry:
+    """Convert a memory for ADK. One that was added under the caller's own id is returned with that id."""
     texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}  # others write, too
     return MemoryEntry(
         id=entry.key if entry.key and texts.get("memory_id") == entry.key else entry.id,

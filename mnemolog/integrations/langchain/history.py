@@ -1,4 +1,7 @@
-"""Convert a thread's messages for storage, and mask those that were undone or erased."""
+"""Convert a thread's messages for storage, and mask those that were undone or erased.
+
+A *step* is a reply that calls tools, or a tool's result. A message is *gone* if it was undone or erased.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def is_step(message: object) -> bool:
 
 
 def list_unanswered(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
-    """Return the person's messages after the model's last reply."""
+    """Return the user's messages after the model's last reply."""
     return [*filter(is_question, takewhile(lambda message: not isinstance(message, AIMessage), chat[::-1]))][::-1]
 
 
@@ -52,18 +55,18 @@ def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]
 
     The search tool's placeholder is stored as it is, and not as the text that the model got in its place.
     """
-    versions = {_get_step_key(step): step for step in list_last_steps(received)}
+    received_by_key = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
     for step in steps:
-        if step.id and (version := versions.get(_get_step_key(step))):
+        if step.id and (received_step := received_by_key.get(_get_step_key(step))):
             entries.append(
-                _describe(step if is_placeholder(step) else version) | {"metadata": {REF: make_ref(step.id)}}
+                _describe(step if is_placeholder(step) else received_step) | {"metadata": {REF: make_ref(step.id)}}
             )
             if isinstance(step, ToolMessage) and step.status == "error":
                 entries[-1]["metadata"][FAILURE] = "failed"
-            if isinstance(version, AIMessage):
+            if isinstance(received_step, AIMessage):
                 entries[-1]["tool_calls"] = [
-                    describe_call(call["id"], call["name"], call["args"]) for call in version.tool_calls
+                    describe_call(call["id"], call["name"], call["args"]) for call in received_step.tool_calls
                 ]
     return entries
 
@@ -104,6 +107,7 @@ def _hide(message: AnyMessage) -> AnyMessage:
 
 
 def _describe(message: BaseMessage) -> dict[str, Any]:
+    """Return a message's role and text for storage. A user's message without text becomes "[message]"."""
     if isinstance(message, ToolMessage):
         result = restore_blocks(read_result({"content": message.content}))
         return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}

@@ -37,13 +37,15 @@ class OpenTurn(TypedDict):
     message_id: NotRequired[str | None]
     """LangChain's id of the question."""
     earlier_ids: NotRequired[list[str]]
-    """LangChain's ids of the messages that the person has sent together with the question."""
+    """LangChain's ids of the messages that the user has sent together with the question."""
     must_store_question: NotRequired[bool]
+    """The run has a question that `TurnWriter.store_request` has yet to store."""
     is_answered: NotRequired[bool]
     """The model's last reply was final. Otherwise, the run's last message is LangChain's or a tool's."""
     digest: NotRequired[str | None]
     stale_steps: NotRequired[int]
     found_digests: NotRequired[list[str]]
+    """With `digest` and `stale_steps`, the saved fields of the turn's `SteadyContext`."""
 
 
 class TurnWriter:
@@ -95,9 +97,12 @@ class TurnWriter:
     ) -> Context:
         """Return the context for a request, without the `messages` that the request has."""
         stored = [message for message in messages if message.id in self._stored_ids]
+
+        # Count the request's messages that the conversation already has. The run's new questions are not among them.
         question_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
-        new_count = len(question_ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
-        count = sum(is_spoken(message) or message.id in self._stored_ids for message in messages) - new_count
+        unstored_count = len(question_ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
+        skip_count = sum(is_spoken(message) or message.id in self._stored_ids for message in messages) - unstored_count
+
         # A count alone falls short if an abandoned branch lies between the messages.
         exclude = [{"id": self._stored_ids[message.id], "version": 1} for message in stored if is_spoken(message)]
         request = recall.get_context(
@@ -105,7 +110,7 @@ class TurnWriter:
             conversation=self.conversation.name,
             user=self.turn["user"],
             agent=self._address["agent"],
-            skip_last=min(max(count, 0), turns.MOST_RECENT),
+            skip_last=min(max(skip_count, 0), turns.MOST_RECENT),
             exclude=exclude[-PAGE:],
             timezone=timezone,
             **options,
@@ -132,6 +137,7 @@ class TurnWriter:
                 if message_id not in self.gone_ids and (content := prompt.extract_content(sent, messages)):
                     await self._store_question(message_id, content)
             self.turn["must_store_question"] = False
+
         # After an interrupt, the first step was written with texts that are no longer known.
         texts = self.run.texts or self._list_given_texts()
         await self._store_replies(history.describe_steps(self._unstored_steps, messages), texts)
@@ -146,12 +152,14 @@ class TurnWriter:
                 steps = history.describe_steps(history.list_last_steps(chat), chat)
                 await self._store_replies(steps, self._list_given_texts())
             return
+
         if isinstance(last, AIMessage):
             text = str(last.text)
         elif isinstance(last, ToolMessage) and output.get("structured_response") is not None:
             text = to_json(output["structured_response"], fallback=str).decode()
         else:
             return
+
         answer = prepare_reply(repair_text(text))
         answer["metadata"] = answer.get("metadata", {}) | ({REF: make_ref(last.id)} if last.id else {})
         await self._store_replies([answer], self._list_given_texts())
@@ -215,6 +223,7 @@ class TurnWriter:
         metadata = {REF: make_ref(message_id)} if message_id else {}
         question = prepare_message({"role": "user", "content": content, "metadata": metadata})
         stored_id = self._stored_ids.get(message_id)
+
         added: Sequence[Message] = ()
         with suppress(NotFound):  # The run is a retry, and its question has been erased.
             stored = await self._memory.get_message(stored_id) if stored_id else None
@@ -250,6 +259,7 @@ class TurnWriter:
         return {source["id"]: self.run.texts.get(source["id"]) for source in self.turn["given"]}
 
     def _make_key(self, *parts: object) -> str:
+        """Return an idempotency key for a write in this turn, so that a retried run stores nothing twice."""
         description = json.dumps(["langchain", self._address, self.turn["question"], *parts], default=str)
         return hashlib.sha256(description.encode()).hexdigest()
 

@@ -1,6 +1,9 @@
 """Evaluate LangGraph's filters.
 
 They treat lists and types differently from our conditions, which therefore only prefilter.
+
+A filter looks like `{"topic": "food", "score": {"$gte": 3}}`. `narrow_filter` makes the server's condition, which may
+accept too much, but must never reject a match. `matches_filter` then decides on the client.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ def matches_filter(found: Any, wanted: Any) -> bool:
 
 
 def _get_field(value: Any, name: str) -> Any:
+    """Return a field by its exact name, or else by a path such as `address.city`; None if it is missing."""
     if name in value:
         return value[name]
     for step in name.split("."):
@@ -41,6 +45,7 @@ def _get_field(value: Any, name: str) -> Any:
 
 
 def _compare(value: Any, operator_name: str, operand: Any) -> bool:
+    """Apply one operator. Ordering compares numbers if both sides convert to one, and otherwise only strings."""
     if operator_name == "$eq":
         return bool(value == operand)
     if operator_name == "$ne":
@@ -95,6 +100,7 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
                 equal_values += [int(option), bool(option)]
         yield {path: {"$in": equal_values}}
     elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
+        # For LangGraph, a list never equals a scalar. The metadata `lists` names the fields that are lists.
         yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
     elif operator_name in _ORDERS and type(operand) in {int, float}:
         # LangGraph may read any text or flag as a number.
@@ -104,6 +110,7 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
 
 
 def _is_plain(operand: object) -> bool:
+    """Return whether an operand can be sent in a condition: a JSON scalar that is short enough for a URL."""
     if isinstance(operand, str):
         return len(operand) <= _MAX_TEXT
     return operand is None or isinstance(operand, int) or (isinstance(operand, float) and math.isfinite(operand))

@@ -42,9 +42,12 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
     """Return a memory's value, with any later correction of its text applied."""
     if not has_value(entry):
         return {"text": entry.text}
+
     value: Value = entry.metadata["value"]
     if entry.version == 1 or entry.metadata.get("digest") == _hash_text(entry.text):
         return value
+
+    # A digest that differs proves a correction. Without a digest, only the memory's history can tell.
     texts = _extract_texts(value, entry.metadata.get("fields", default_fields))
     if entry.text == "\n".join(texts) or not ("digest" in entry.metadata or await _was_corrected(memory, entry)):
         return value
@@ -60,6 +63,7 @@ async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
 
 
 def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
+    """Return the texts at the paths `fields`, or else the value's JSON. The path "$" means the whole value."""
     match list(value.values()):
         case [str(only)] if only and "$" in fields:
             return [only]
@@ -69,13 +73,22 @@ def _extract_texts(value: Value, fields: Sequence[str]) -> list[str]:
 
 
 def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
+    """Return the value with its `texts` replaced by a corrected text. The first rule that works applies.
+
+    1. Replace each text where it occurs. For several texts, the correction must have one line each.
+    2. If the correction is a JSON object, it is the new value.
+    3. Put it into the first of `TEXT_FIELDS` that the value has.
+    4. Replace the whole value with `{"text": corrected}`.
+    """
     if corrected.endswith(CUT_SUFFIX):  # only the beginning was shown and edited
         corrected = corrected.removesuffix(CUT_SUFFIX) + "\n".join(texts)[CUT_LENGTH:]
+
     parts = corrected.split("\n") if len(texts) > 1 else [corrected]
     if len(parts) == len(texts):
         replaced: Value = _replace_texts(value, dict(zip(texts, parts, strict=True)))
         if replaced != value:
             return replaced
+
     with suppress(ValueError, RecursionError):
         if isinstance(parsed := json.loads(corrected), dict):
             return parsed
@@ -91,6 +104,7 @@ def _replace_texts(node: Any, replacements: dict[str, str]) -> Any:
 
 
 def _replace_sentence(value: Value, sentence: str) -> Value | None:
+    """Return the value with `sentence` in its main text field, which may be nested; None if it has no such field."""
     for name in TEXT_FIELDS:
         field = value.get(name)
         if isinstance(field, str):

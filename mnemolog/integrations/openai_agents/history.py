@@ -122,7 +122,7 @@ def _collect_call_ids(entries: Iterable[StoredItem]) -> set[str]:
 
 
 def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> list[StoredItem]:
-    """Add a line for each call whose items are not `kept`, so that the model does not make up for it."""
+    """Add a line for each call whose items are not `kept`, so that the model does not repeat the call."""
     kept_ids = {message.id for message, _ in kept}
     lost_by_call: dict[tuple[str | None, str], list[StoredItem]] = {}
     for message in messages:
@@ -130,6 +130,8 @@ def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> l
         if "call_id" in item or item.get("type") == "mcp_call":
             key = message.question, str(item.get("call_id", message.id))
             lost_by_call.setdefault(key, []).append(StoredItem(message, item))
+
+    # Newest first, so that `pop` returns the oldest.
     lines = sorted(map(_describe_lost_call, lost_by_call.values()), key=lambda line: -line.message.number)
 
     merged = []
@@ -175,8 +177,9 @@ def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
     shown: list[StoredItem] = []
     follows_gap = False
     for message, item in stored:
+        # A gap affects the rest of one model response. A question, a result or new reasoning ends its effect.
         follows_gap |= bool(shown) and message.number > shown[-1].message.number + 1
         follows_gap &= not (is_question(item) or is_output(item) or item.get("type") == "reasoning")
-        is_bound = follows_gap and "id" in item and item.get("type") in {"message", "function_call"}
-        shown.append(StoredItem(message, {**item, "id": PLACEHOLDER_ID} if is_bound else item))
+        must_hide_id = follows_gap and "id" in item and item.get("type") in {"message", "function_call"}
+        shown.append(StoredItem(message, {**item, "id": PLACEHOLDER_ID} if must_hide_id else item))
     return shown

@@ -43,7 +43,7 @@ class Summary:
                 return None
 
     def fits(self, messages: Sequence[Message]) -> bool:
-        """Tell whether exactly those messages are live that were when the summary was made."""
+        """Return whether the summary is still valid: the same messages are live as when it was made."""
         return not self.message.withdrawn and _make_digest(self._list_covered(messages)) == self.digest
 
     def has_lost_source(self, messages: Sequence[Message]) -> bool:
@@ -53,13 +53,13 @@ class Summary:
     def shorten(self, stored: Sequence[StoredItem]) -> list[StoredItem]:
         """Return the summary's items, and then the later ones."""
         by_number = {entry.message.number: entry for entry in stored}
-        own = []
+        summary_items = []
         for entry in self.entries:
             if isinstance(entry, dict):
-                own.append(demote_instruction(StoredItem(self.message, entry)))
+                summary_items.append(demote_instruction(StoredItem(self.message, entry)))
             elif isinstance(entry, int) and entry in by_number:
-                own.append(by_number[entry])
-        return [*own, *(entry for entry in stored if entry.message.number > self.through)]
+                summary_items.append(by_number[entry])
+        return [*summary_items, *(entry for entry in stored if entry.message.number > self.through)]
 
     def _list_covered(self, messages: Sequence[Message]) -> list[Message]:
         return [message for message in drop_summaries(messages) if message.number <= self.through]
@@ -77,6 +77,7 @@ def drop_summaries(messages: Sequence[Message]) -> list[Message]:
 
 def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: Sequence[Message]) -> Item:
     """Return the message that makes `items` stand for the `stored` items, which were read from `messages`."""
+    # Equal items can occur several times, so each copy takes the oldest number that is still unused.
     numbers: dict[str, deque[int]] = defaultdict(deque)
     for message, item in stored:
         if not is_summary(message):
@@ -104,6 +105,8 @@ def _identify(item: Item) -> str:
 
 
 def _strip_context(item: Item) -> Item:
+    """Return a question without its recalled context, and any other item unchanged."""
+
     def strip(value: Any) -> Any:
         if isinstance(value, list):
             return [strip(part) for part in value]
