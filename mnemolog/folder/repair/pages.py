@@ -18,9 +18,13 @@ _PAGE_SIZES = {1 << power for power in range(9, 16)}
 _FILE_HEADER_BYTES, _WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 100, 32, 24
 _BIG_ENDIAN_WAL = b"\x37\x7f\x06\x83"
 _INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF = 2, 5, 10, 13
+"""The types of b-tree pages, as in the first byte of a page's header."""
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
+"""The size of an integer by its serial type, the number that describes a column in a record's header."""
 _CONSTANTS = {0: None, 8: 0, 9: 1}
+"""The serial types that are themselves the value, and take no bytes."""
 _FIRST_BLOB_TYPE = 12
+"""From here on, even serial types are blobs and odd ones are texts, of `(type - 12) // 2` bytes."""
 _MORE_BYTES = 0x80
 _UNREADABLE = (ValueError, IndexError, struct.error)
 SCHEMA = "sqlite_master"
@@ -48,11 +52,13 @@ class PageFile:
         self._database = database
         self._log = log
         self.damage = FileDamage()
+
         header = _read_at(database, 0, _FILE_HEADER_BYTES)
         size = int.from_bytes(header[16:18])
         self.page_bytes = size if header.startswith(_MAGIC) and size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
-        self.page_count = -(-database.seek(0, 2) // self.page_bytes)
+        self.page_count = -(-database.seek(0, 2) // self.page_bytes)  # rounded up
         self._frames: dict[int, int | None] = {}
+        """By page number, where its newest version starts in the write-ahead log; None if that version is damaged."""
         self._index_log()
 
     def read(self, number: int) -> bytes:
@@ -69,7 +75,15 @@ class PageFile:
         return page
 
     def _index_log(self) -> None:
-        """Index the committed WAL frames. SQLite drops all frames after a damaged one; here only its page is lost."""
+        """Index the committed WAL frames. SQLite drops all frames after a damaged one; here only its page is lost.
+
+        The byte ranges that are used:
+
+        - WAL header: magic 0:4, salts 16:24, checksum 24:32.
+        - Frame: page number 0:4, page count 4:8 (0 unless it commits), salts 8:16, checksum 16:24, then the page.
+
+        Each checksum continues the previous one, so a frame right after a gap cannot be checked.
+        """
         header = _read_at(self._log, 0, _WAL_HEADER_BYTES).ljust(_WAL_HEADER_BYTES, b"\0")
         order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
         salts = header[16:24]
@@ -79,11 +93,12 @@ class PageFile:
         end = self._log.seek(0, 2)
         starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
         if starts and _compute_checksum(header[:24], bytes(8), order) != previous_checksum:
-            heads = (_read_at(self._log, start + 8, 8) for start in starts)
-            salts = next((candidate for candidate in heads if any(candidate)), salts)
+            # The header is damaged, so take the salts from the first frame that has any.
+            frame_salts = (_read_at(self._log, start + 8, 8) for start in starts)
+            salts = next((candidate for candidate in frame_salts if any(candidate)), salts)
             self.damage.frames += 1
 
-        pending: dict[int, int | None] = {}
+        uncommitted: dict[int, int | None] = {}
         damaged = 0
         follows_gap = self.damage.frames > 0
         for start in starts:
@@ -97,14 +112,14 @@ class PageFile:
             intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], previous_checksum, order) == frame[16:24]
             previous_checksum = frame[16:24]
             follows_gap = False
-            pending[number] = start + _FRAME_HEADER_BYTES if intact else None
+            uncommitted[number] = start + _FRAME_HEADER_BYTES if intact else None
             damaged += not intact
 
             if pages_after_commit:
-                self._frames |= pending
+                self._frames |= uncommitted
                 self.page_count = pages_after_commit
                 self.damage.frames += damaged
-                pending = {}
+                uncommitted = {}
                 damaged = 0
 
 
@@ -120,8 +135,10 @@ class RecordReader:
         schema = list(self._read_tree(1, SCHEMA, with_records=True))
         for record in schema:
             match record.values:
+                # type, name, tbl_name, rootpage, sql. Views and triggers have the root page 0.
                 case (str(), str() as name, str(), int() as root, _) if root:
                     yield from self._read_tree(root, name, with_records=name in tables)
+
         if self._file.damage.pages or self._file.damage.frames:
             self._skip_free_pages()
             for number in range(2, self._file.page_count + 1):
@@ -187,12 +204,14 @@ class _TreePage:
         self._cells = struct.unpack_from(f">{count}H", self._page, self._header + (8 if self._is_leaf else 12))
 
     def list_children(self) -> list[int]:
+        """Return the child page numbers: one at the start of each cell, then the rightmost from the header."""
         if self._is_leaf:
             return []
         return [struct.unpack_from(">I", self._page, start)[0] for start in (*self._cells, self._header + 8)]
 
     def read_records(self) -> Iterator[Record | None]:
         """Yield each cell's record, or None for a damaged cell."""
+        # A table's interior cells have no records. An index's do, after the 4 bytes of the child's page number.
         for start in self._cells if self._kind != _TABLE_INTERIOR else ():
             try:
                 yield self._read_cell(start if self._is_leaf else start + 4)
@@ -235,18 +254,22 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
     values: list[Any] = []
     start = header_end
     while position < header_end:
-        kind, position = _read_varint(payload, position)
-        if kind in _CONSTANTS:
-            values.append(_CONSTANTS[kind])
+        serial_type, position = _read_varint(payload, position)
+        if serial_type in _CONSTANTS:
+            values.append(_CONSTANTS[serial_type])
             continue
 
-        length = _INTEGER_BYTES.get(kind, 8) if kind < _FIRST_BLOB_TYPE else (kind - _FIRST_BLOB_TYPE) // 2
+        length = (
+            _INTEGER_BYTES.get(serial_type, 8)
+            if serial_type < _FIRST_BLOB_TYPE
+            else (serial_type - _FIRST_BLOB_TYPE) // 2
+        )
         raw = payload[start : start + length]
         start += length
-        if kind < _FIRST_BLOB_TYPE:  # our tables have no floats
+        if serial_type < _FIRST_BLOB_TYPE:  # our tables have no floats
             values.append(int.from_bytes(raw, signed=True))
         else:
-            values.append(raw.decode() if kind % 2 else raw)
+            values.append(raw.decode() if serial_type % 2 else raw)
 
     if start != len(payload):
         message = "the values do not fill their record"
