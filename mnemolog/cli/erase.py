@@ -39,13 +39,16 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
         learned_ids = {identifier for ids in dependent_ids.values() for identifier in ids}
         # A memory that is erased by cascade from another named item needs no erasure of its own.
         requests = [request for request in requests if request["id"] not in learned_ids]
+
         if options.dry_run:
             await _print_preview(calls, options, requests, dependent_ids)
             return 0
         last_erasure = await _erase_each(calls, requests)
+
     learned = {"learned memories": len(learned_ids)} if learned_ids else {}
     counts = _count_tenant(last_erasure) if options.kind == "tenant" else {options.kind: len(requests)} | learned
     _print_counts(options, counts, **last_erasure.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
+
     if last_erasure.reason == "hold":
         names = escape_controls(", ".join(last_erasure.held))
         sys.stderr.write(f"incomplete: the legal hold of {names} keeps the rest; run this again when it is released\n")
@@ -63,6 +66,7 @@ async def wait_for_eraser(calls: TenantCalls) -> None:
 def _parse_requests(options: argparse.Namespace) -> Sequence[Json]:
     """Return the arguments of each erasure. All are validated before the first erasure runs."""
     fields = {name: getattr(options, name, None) for name in ("kind", "agent", "invoker")}
+    # `erase owner` and `erase tenant` take no ids, and make a single request.
     ids = getattr(options, "ids", [None])
     return [parse_request(ErasureRequest, fields | {"id": identifier}).model_dump() for identifier in ids]
 
@@ -81,6 +85,7 @@ async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
             if error.reason not in {Reason.HELD, Reason.NOT_FOUND}:
                 raise
             refusals.append(error)
+
     if erasures:
         await wait_for_eraser(calls)
     if refusals:
@@ -124,6 +129,7 @@ async def _print_preview(
 
 
 def _count_tenant(erasure: Erasure) -> dict[str, int]:
+    """Return the counts of a tenant's erasure. Raises ServiceError if it finished without finding anything."""
     counts = {"owners": erasure.owners, "spaces": erasure.spaces}
     counts |= {"usage records": erasure.usage_logs, "hidden before": erasure.hidden_before}
     if erasure.done and not any(counts.values()):
@@ -132,6 +138,7 @@ def _count_tenant(erasure: Erasure) -> dict[str, int]:
 
 
 def _print_counts(options: argparse.Namespace, counts: dict[str, int], **extra_fields: object) -> None:
+    """Print a line for each category, or JSON. `extra_fields` appear only in the JSON."""
     if options.json:
         document = {"tenant": options.tenant, "would_go" if options.dry_run else "erased": counts, **extra_fields}
         sys.stdout.write(json.dumps(document, indent=2) + "\n")

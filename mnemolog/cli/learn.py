@@ -16,6 +16,7 @@ from mnemolog.settings.settings import Settings
 from mnemolog.timezones import parse_timezone
 
 _Plan = Sequence[tuple[ConversationSummary, LearningEstimate]]
+"""The conversations to read, in order, each with its estimated cost."""
 
 
 def add_learn(parser: argparse.ArgumentParser) -> None:
@@ -52,9 +53,12 @@ def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
     if not memory_exists(settings, options):
         message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
         raise NotFound(message)
+
     total = Learned()
     with open_memory(settings, options) as memory:
         plan = _make_plan(memory, options)
+
+        # With --json, standard output must contain nothing but the final document.
         report = sys.stderr if options.json else sys.stdout
         report.writelines(f"{line}\n" for line in _describe_plan(plan))
         report.flush()
@@ -67,7 +71,7 @@ def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
-    """Return the conversations with unread messages, each person's oldest first.
+    """Return the conversations with unread messages, each user's oldest first.
 
     Raises NotFound if the conversation named in the options does not exist.
     """
@@ -81,6 +85,7 @@ def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
                 conversation = memory.conversation(summary.name, user=summary.user, agent=summary.agent)
                 estimate = conversation.estimate_learning(failed=options.failed, instructions=options.instructions)
                 plan.append((summary, estimate))
+
     if options.conversation and not plan:
         message = (
             f"there is no conversation named {options.conversation!r}; `mnemolog conversations` lists a user's"
@@ -91,12 +96,15 @@ def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
 
 
 def _learn(memory: Memory, plan: _Plan, options: argparse.Namespace, total: Learned) -> None:
+    """Learn from each conversation. Results accumulate in `total`, so that the caller has them after an error."""
     messages = sum(estimate.messages for _, estimate in plan)
     with _open_bar(messages) as show_progress:
         show_progress(0)
         for summary, _ in plan:
             owner = {"user": summary.user, "agent": summary.agent}
             arguments = {"failed": options.failed, "instructions": options.instructions, "timezone": options.timezone}
+
+            # Each call reads a part, and returns the cursor for the next call, or None at the end.
             while True:
                 arguments["after"] = memory.send(learning.learn(summary.name, owner, total, **arguments))
                 show_progress(min(total.messages, messages))
@@ -106,6 +114,7 @@ def _learn(memory: Memory, plan: _Plan, options: argparse.Namespace, total: Lear
 
 @contextmanager
 def _open_bar(messages: int) -> Iterator[Callable[[int], None]]:
+    """Provide a function that shows how many of the messages have been read."""
     if find_spec("rich") is None:  # learning on a server needs no extra
         yield lambda _: None
         return
@@ -122,6 +131,7 @@ def _describe_plan(plan: _Plan) -> Iterator[str]:
     messages = _count(sum(estimate.messages for _, estimate in plan), "message", "messages")
     tokens = sum(estimate.tokens for _, estimate in plan)
     yield f"To read: {messages} in {_count(len(plan), 'conversation', 'conversations')}, for about {tokens:,} tokens."
+
     tokens_left = plan[-1][1].tokens_left
     if tokens_left is not None and tokens_left < tokens:
         yield (

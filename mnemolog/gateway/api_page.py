@@ -15,15 +15,19 @@ from typing import Any, NamedTuple
 from mnemolog.gateway.model_schemas import COMPONENTS, Schema
 
 _FIRST_TAGS = ("Memories", "Conversations", "People", "Audit")
+"""The sections that come first, are linked in the navigation bar, and start expanded in the index."""
 _LIMITS = {
     "minimum": "at least {:,}",
     "maximum": "at most {:,}",
     "maxLength": "at most {:,} characters",
     "maxItems": "at most {:,} items",
 }
+"""How to describe each JSON Schema keyword that limits a value."""
 
 
 class _Route(NamedTuple):
+    """A name such as `GET /memories`, with its OpenAPI operation object."""
+
     name: str
     operation: dict[str, Any]
 
@@ -34,6 +38,7 @@ def render_page(document: dict[str, Any]) -> str:
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             routes_by_tag[operation["tags"][0]].append(_Route(f"{method.upper()} {path}", operation))
+
     schemas = document["components"]["schemas"]
     sections = [
         *(
@@ -44,6 +49,7 @@ def render_page(document: dict[str, Any]) -> str:
         '<h2 id="Types">Types</h2>',
         *(_render_named_type(name, schemas[name]) for name in sorted(schemas)),
     ]
+
     return _PAGE.format(
         title=escape(f"{document['info']['title']} {document['info']['version']}"),
         about=_render_paragraphs(document["info"]["description"]),
@@ -69,6 +75,7 @@ def _render_route(route: _Route, schemas: dict[str, Schema]) -> str:
         parts.append(f"<p class=quiet>Needs the right {' or '.join(f'<code>{right}</code>' for right in rights)}.</p>")
     if description := operation.get("description"):
         parts += map(_render_block, description.strip().split("\n\n"))
+
     if operation["parameters"]:
         parts += ["<h4>Parameters</h4>", _render_table(map(_render_parameter, operation["parameters"]))]
     for media, content in operation.get("requestBody", {}).get("content", {}).items():
@@ -84,11 +91,13 @@ def _render_answers(responses: dict[str, Any], schemas: dict[str, Schema]) -> It
         group = {status: response for status, response in responses.items() if status.startswith("2") == is_success}
         if not group:
             continue
+
         yield f"<h4>{heading}</h4><p class=quiet>"
         yield " · ".join(
             f"<b>{status}</b> {_render_text(response['description'])}" for status, response in group.items()
         )
         yield "</p>"
+
         for content in next(iter(group.values())).get("content", {}).values():
             schema = content["schema"]
             yield (
@@ -129,9 +138,12 @@ def _render_parameter(parameter: dict[str, Any]) -> str:
 
 
 def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
+    """Return a table row with a field's name, type, description and constraints."""
     forms = [schema, *_list_alternatives(schema)]
     limits = [text.format(form[keyword]) for form in forms for keyword, text in _LIMITS.items() if keyword in form]
     default = [f"default {json.dumps(schema['default'], ensure_ascii=False)}"] if "default" in schema else []
+
+    # Use the first description: the field's own, an alternative's, or that of an array's items.
     described = [*forms, *(form["items"] for form in forms if isinstance(form.get("items"), dict))]
     description = next((form["description"] for form in described if form.get("description")), "")
     return (
@@ -141,6 +153,7 @@ def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
 
 
 def _render_type(schema: Schema) -> str:
+    """Return a type as HTML, such as `array of (string | null)`. A named type links to its section."""
     if "$ref" in schema:
         name = escape(_get_name(schema))
         return f'<a href="#type-{name}">{name}</a>'
@@ -164,6 +177,7 @@ def _get_name(reference: Schema) -> str:
 
 
 def _render_table(rows: Iterable[str]) -> str:
+    """Return a table without duplicate rows, which arise when a schema's alternatives share a field."""
     return f"<table class=fields>{''.join(dict.fromkeys(rows))}</table>"
 
 
@@ -188,6 +202,7 @@ def _render_block(block: str) -> str:
 
 
 def _render_text(text: str) -> str:
+    """Escape a text for HTML, and turn spans in backticks into code."""
     return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))
 
 

@@ -33,9 +33,13 @@ _SELECTORS = (
 """Filter and sort parameters that are common in other list APIs."""
 _AUDIT_SELECTORS = ("stream", "actor", "command")
 _MODES = ("as_of", "dry_run")
+"""Parameters that would change the meaning of any request, not only of a list."""
 _TRIALS = {"dryrun", "preview"}
+"""The normalized names by which callers ask for a dry run."""
 _FIRST_PAGE = {("offset", "0"), ("skip", "0"), ("page", "1")}
+"""Other APIs' ways to ask for the first page. Ignoring them gives the expected result."""
 _MAX_UNKNOWN = 32
+"""Limits the work for a request, as each unknown name is compared with the known ones."""
 _NATIVE_NAMES = frozenset(("user", "agent", "text", "key", "where", "limit", "conversation"))
 """Arguments that mnemolog's own routes have, and those of SAP's API lack."""
 _NATIVE_PATHS = {"/v1/memories": "/memories", "/v1/messages": "/conversations"}
@@ -46,11 +50,13 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
     known_names = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
     if speaks_native(operation.path) and operation.body is not None:
         known_names += operation.body.get("properties", ())
+
     exempt_prefixes = ("_", "$") if "$filter" in known_names else ("_",)  # OData's parser checks its options
     unknown = [name for name in query if name not in known_names and not name.startswith(exempt_prefixes)]
     if len(unknown) > _MAX_UNKNOWN:
         detail = f"the query has more than {_MAX_UNKNOWN} unknown parameters"
         raise invalid(detail, "query")
+
     if operation.effect == "write":
         refuse_trial({name: query[name][-1] for name in unknown}, known_names, "query")
     for name in unknown:
@@ -65,6 +71,7 @@ def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Seque
         return
     if not path.endswith("/preview"):
         refuse_trial(body, known_names, "body")
+
     unknown = (name for name, value in body.items() if name not in known_names and value is not None)
     for name in islice(unknown, _MAX_UNKNOWN):
         intended_name = _guess_on_route(path, name, known_names)
@@ -91,6 +98,7 @@ def _point_to_native(path: str, names: Iterable[str]) -> str:
 
 
 def _guess_on_route(path: str, name: str, known_names: Sequence[str]) -> str | None:
+    """Return the known name that the caller probably meant, or None."""
     if speaks_datarobot(path):  # a later version of its SDK may send more, so only other spellings count
         return next((candidate for candidate in known_names if normalize_name(candidate) == normalize_name(name)), None)
     return guess_name(name, known_names)
@@ -99,11 +107,15 @@ def _guess_on_route(path: str, name: str, known_names: Sequence[str]) -> str | N
 def _would_count(
     operation: Operation, name: str, known_names: Sequence[str], query: Mapping[str, Sequence[str]]
 ) -> bool:
+    """Return whether the caller probably expects this unknown parameter to change the result."""
     intended_name = _guess_on_route(operation.path, name, known_names)
     if intended_name is not None:
+        # A misspelling is harmless if the right name is sent too, with the same value.
         return query.get(intended_name) != query[name]
     if speaks_datarobot(operation.path):
         return False
+
+    # Filters matter only on routes that read or delete a whole collection.
     is_selection = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
     selectors = _SELECTORS + (_AUDIT_SELECTORS if "/audit/" in operation.path else ())
     return guess_name(name, _MODES + selectors if is_selection else _MODES) is not None

@@ -21,6 +21,7 @@ from mnemolog.domain.values.errors import Malformed
 
 _COMMENT_PREFIXES = ("#", "//", "```")
 _SPREADSHEET_LINE = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')
+"""An object saved as a CSV cell: in quotes, with its own quotes doubled, and perhaps followed by empty cells."""
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"[\s,]*")
 
@@ -40,14 +41,18 @@ def documents(lines: Iterator[str]) -> Iterator[Document]:
     first = next(numbered, None)
     if first is None:
         return
-    following = next(numbered, None)
-    rest = chain([entry for entry in (first, following) if entry is not None], numbered)
+
+    # The first two lines decide the format. An unfinished object followed by a complete one is a broken line of JSON
+    # Lines, not the start of a multi-line object.
+    second = next(numbered, None)
+    all_lines = chain([entry for entry in (first, second) if entry is not None], numbered)
     if first[1].lstrip().startswith("[") or (
-        _is_unfinished_object(first[1]) and (following is None or not _is_complete_object(following[1]))
+        _is_unfinished_object(first[1]) and (second is None or not _is_complete_object(second[1]))
     ):
-        yield from _parse_document(list(rest))
+        yield from _parse_document(list(all_lines))
         return
-    for number, line in rest:
+
+    for number, line in all_lines:
         yield _parse_line(number, line)
 
 
@@ -114,6 +119,8 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
             numbered[0][0], why=f"the file is not valid JSON: {str(error)[:200]}; the whole file was skipped"
         )
         return
+
+    # `text` has no comments or blank lines, so `numbered` maps its lines back to those of the file.
     position = line = 0
     for begin, value in values:
         line += text.count("\n", position, begin)
@@ -126,10 +133,13 @@ def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
     position = 0
     in_array = False
     while (position := _skip_space(text, position)) < len(text):
+        # Skip the brackets of a top-level array: "[" outside one, or "]" inside.
         if text[position] in "[]" and in_array == (text[position] == "]"):
             in_array = not in_array
             position = position + 1
             continue
+
+        # The standard decoder only finds the value's end. Parsing it again applies our stricter rules.
         _, end = _DECODER.raw_decode(text, position)
         yield position, canonical_json.loads(text[position:end], repair_under=RESULT_FIELDS)
         position = end

@@ -24,17 +24,24 @@ from mnemolog.timezones import parse_timezone
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _AGO = re.compile(r"(\d{1,6}|an?|one)\s*(s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?")
+"""`90m`, `2 days ago` or `an hour ago`. The groups are the count and the unit."""
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _ELAPSED_UNITS = frozenset({"s", "sec", "second", "m", "min", "minute", "h", "hour"})
 """These count elapsed time, even if the clocks have changed. Days and longer units count on the calendar."""
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d{2}))?(?::(\d{2})(?:[.,](\d{1,6}))?)?\s*(am|pm)?")
+"""`14:30`, `14:30:05.25` or `2pm`. The groups are hour, minute, second, fraction, and am or pm."""
 _DATES = (
+    # 2026-12-18, 2026/12/18, or the month 2026-12
     re.compile(r"(?P<year>\d{4})[-/.](?P<month>\d{1,2})(?:[-/.](?P<day>\d{1,2}))?"),
+    # 18.12.2026
     re.compile(r"(?P<day>\d{1,2})\.(?P<month>\d{1,2})\.(?P<year>\d{4})"),
+    # 18 dec 2026
     re.compile(r"(?P<day>\d{1,2})\.? (?P<name>[a-z]{3,9})\.?,? (?P<year>\d{4})"),
+    # december 18, 2026
     re.compile(r"(?P<name>[a-z]{3,9})\.? (?P<day>\d{1,2}),? (?P<year>\d{4})"),
 )
 _AMBIGUOUS = re.compile(r"\d{1,2}/\d{1,2}/\d{2,4}.*")
+"""A date such as `01/02/2026`, which may begin with the day or the month."""
 _SECONDS_DIGITS, _MILLISECONDS_DIGITS = 10, 13
 """Number of digits of a time in seconds, and in milliseconds, since 1970."""
 _MICROSECONDS_DIGITS = 16
@@ -165,6 +172,7 @@ def _parse_span(text: str, local_now: datetime) -> _Span:
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: the order of day and month is ambiguous"
         raise _ExplainedMistake(message)
+
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
     # The longest prefix that names a day wins, and the rest is the time. An empty prefix means today.
     for count in range(len(words), -1, -1):
@@ -188,6 +196,7 @@ def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
         day_offset = -((today.weekday() - _DAYS.index(text) - 1) % 7 + 1)  # the last one before today
     if day_offset is not None:
         return today + timedelta(days=day_offset), today + timedelta(days=day_offset + 1)
+
     for pattern in _DATES:
         if match := pattern.fullmatch(text):
             parts = match.groupdict()
@@ -201,6 +210,7 @@ def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
 
 
 def _read_count(text: str) -> int:
+    """Return the count of an `_AGO` match. "a", "an" and "one" mean 1."""
     return int(text) if text.isdecimal() else 1
 
 
@@ -231,8 +241,10 @@ def _add_months(day: date, count: int) -> date:
 def _parse_clock(text: str) -> time:
     """Parse a time of day. Raises ValueError."""
     match = _CLOCK.fullmatch({"noon": "12:00", "midnight": "0:00"}.get(text, text))
+    # A bare number is not a time: it needs minutes, or am or pm.
     if match is None or (match[2] is None and match[5] is None):
         raise ValueError(text)
+
     hour = int(match[1])
     if match[5]:
         if not 1 <= hour <= _NOON:

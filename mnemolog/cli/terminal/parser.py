@@ -51,6 +51,7 @@ _COMMAND_SYNONYMS = {
     "hold": "people hold",
     "release": "people release",
 }
+"""The command to suggest for a common wrong guess. Unlike option synonyms, these are not accepted."""
 _ERASING_A_PERSON = "to erase all data about a user, run `mnemolog people erase USER`, which has --dry-run"
 _ADVICE = {
     "mnemolog retire": (
@@ -64,7 +65,9 @@ _ADVICE = {
 """Advice to print instead of a similar name, keyed by the command with the unknown word, or by the command alone."""
 _GLOBAL_OPTIONS = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
+"""Commands after which `help` may be a file's name."""
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
+"""A long option, as its dashes (also en or em dashes), its name, and an optional `=value`."""
 _DASHED_TOKEN = re.compile(r"-[\w-]{42}")
 """One in 64 tokens from before 0.2.0 begins with a dash, and would be taken for an option."""
 _CHOICE = re.compile(r"invalid choice: '(.*?)' \(choose from (.*)\)", re.DOTALL)
@@ -79,11 +82,13 @@ def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> 
             words[-1] += f"={argument}"
         else:
             words.append(_normalize_option(argument))
+    # The subcommand's parser defines these options, so `--data d list` becomes `list --data d`.
     leading_options: list[str] = []
     while words and words[0].partition("=")[0] in _GLOBAL_OPTIONS:
         count = 1 if "=" in words[0] else 2
         leading_options = leading_options + words[:count]
         words = words[count:]
+
     match words:
         case [] if not leading_options and options_end == len(arguments):
             words = ["--help"]
@@ -105,6 +110,7 @@ class Parser(argparse.ArgumentParser):
     """A parser that accepts aliases for its options, and suggests the most similar option for an unknown name."""
 
     _deepest: ClassVar[Parser | None] = None
+    """The last subcommand's parser. argparse reports unknown arguments in the top parser, which lacks its options."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         """Start without aliases."""
@@ -115,9 +121,11 @@ class Parser(argparse.ArgumentParser):
     def add_argument(self, *names: Any, **options: Any) -> argparse.Action:
         """Add an argument and its aliases. The help shows only the declared names."""
         actions = self._option_string_actions
+        # A declared name replaces an earlier option's alias. argparse would otherwise report a conflict.
         for name in self._aliases.intersection(names):
             self._aliases.discard(name)
             del actions[name]
+
         action = super().add_argument(*names, **options)
         for synonyms in _OPTION_SYNONYMS:
             if synonyms.intersection(action.option_strings):
@@ -131,6 +139,7 @@ class Parser(argparse.ArgumentParser):
 
         Long aliases are ignored, as they would make it ambiguous.
         """
+        # Each candidate is a tuple that begins with the action and the option's name.
         candidates: Any = super()._get_option_tuples(option_string)
         return [
             candidate
@@ -152,6 +161,7 @@ class Parser(argparse.ArgumentParser):
         parsed, unknown = super().parse_known_args(rest, namespace)
         for action in required_actions:
             action.required = True
+
         for action, value in self._named_positionals.items():
             setattr(parsed, action.dest, value)
         self._named_positionals = {}
@@ -159,6 +169,7 @@ class Parser(argparse.ArgumentParser):
 
     def _remove_named(self, words: list[str]) -> list[str]:
         """Remove positional arguments that are given by name, and remember their values."""
+        # Each positional gets the singular of its name, and that name's synonyms: `ids` can be given as `--id`.
         positionals: dict[str, argparse.Action] = {}
         for action in self._get_positional_actions():
             if action.nargs != argparse.PARSER:
@@ -166,6 +177,7 @@ class Parser(argparse.ArgumentParser):
                 positionals |= dict.fromkeys(
                     {name}.union(*(synonyms for synonyms in _OPTION_SYNONYMS if name in synonyms)), action
                 )
+
         rest: list[str] = []
         while words and words[0] != "--":
             name, separator, value = words.pop(0).partition("=")
@@ -176,6 +188,7 @@ class Parser(argparse.ArgumentParser):
                 if not words or words[0].startswith("--"):
                     self.error(f"argument {name}: expected one argument")
                 value = words.pop(0)
+
             values = self._get_values(positionals[name], [value])
             earlier_values = self._named_positionals.get(positionals[name])
             self._named_positionals[positionals[name]] = (

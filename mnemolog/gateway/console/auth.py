@@ -8,6 +8,14 @@
 3. A one-time link is for the operator of the server. It gives all rights in the tenant that it was made for.
 4. An OIDC issuer cannot be asked on each request whether a user still has access. So these sessions end after an hour,
    and the page signs in at the issuer again.
+
+The cookie is a JWT. Every session has the claims `id`, `began` and `seen` (both in seconds since 1970), and `by`, which
+says how the user signed in and determines the other claims:
+
+- `link`: `tenant`.
+- `token`: the token's `sha256`, and the `user` that it names.
+- `client`: `client`, `tenant`, and the client's own tenant (`zone`) and creation time (`made`).
+- `issuer`: the `issuer`'s URL, and the principal's `tenant`, `actor`, `user`, `rights` and `opens_as`.
 """
 
 from __future__ import annotations
@@ -109,6 +117,7 @@ class ConsoleAuth:
             return answer(
                 {"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **issuer_field}}, 401
             )
+
         principal, claims = session
         session_fields = {
             "speaker": principal.speaker,
@@ -128,10 +137,12 @@ class ConsoleAuth:
         if any(not isinstance(value, str) for value in credentials.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer must be strings"
             raise invalid(message, "body")
+
         claims = await self._make_claims(call.request, cast("dict[str, str | None]", credentials))
         if claims is None or await self._find_principal(claims) is None:
             self._gateway.refusals.record_refusal(call.request)
             raise Problem(Failure.UNAUTHENTICATED, _INVALID_CREDENTIAL)
+
         claims |= {"began": self._read_clock(), "id": self._gateway.entropy(16).hex()}
         response = self._renew_session(call.request, answer_no_content(), claims)
         if claims["by"] == "issuer":
@@ -151,6 +162,7 @@ class ConsoleAuth:
         claims = self._read_claims(call.request)
         if claims is not None:
             self._signed_out.add(claims["id"], _compute_session_end(claims), self._read_clock())
+
         provider = self._gateway.issuer and self._gateway.issuer.provider
         logout_url = (
             await provider.find_logout_url() if provider and claims is not None and claims["by"] == "issuer" else None
@@ -172,9 +184,11 @@ class ConsoleAuth:
         if (once := credentials["once"]) is not None:
             tenant = self._gateway.redeem_link(once) if self._gateway.redeem_link is not None else None
             return None if tenant is None else {"by": "link", "tenant": tenant}
+
         if (token := credentials["token"]) is not None:
             token = token.strip()
             return {"by": "token", "sha256": _hash_text(token), "user": user_in(token)}
+
         if (code := credentials["code"]) is not None and (state := credentials["state"]) is not None:
             login_cookie = request.cookies.get(_name_cookie(request, "-issuer"), "")
             principal = await self._login.finish(login_cookie, state, code, credentials["issuer"])
@@ -186,6 +200,7 @@ class ConsoleAuth:
             }
             issuer_url = self._gateway.issuer and self._gateway.issuer.url
             return {"by": "issuer", "issuer": issuer_url, "opens_as": principal.opens_as, **identity}
+
         if credentials["client"] is None or credentials["secret"] is None:
             message = "send `once`, `token`, `client` with `secret`, or `code` with `state`"
             raise invalid(message, "body", kind="missing")
@@ -207,6 +222,8 @@ class ConsoleAuth:
             row = await self._gateway.services.logins.find_token(claims["sha256"])
             if row is None or has_expired(self._gateway, row):
                 return None
+
+            # If the row has only a hash of the user's name, the name comes from the token, by way of the claims.
             user = row["user"] if row.get("user_sha256") is None else claims["user"]
             if user is None and row.get("user_sha256") is not None:
                 return None
@@ -233,6 +250,7 @@ class ConsoleAuth:
             claims: dict[str, Any] = jwt.decode(request.cookies.get(_name_cookie(request), ""), self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
+
         now = self._read_clock()
         has_ended = (
             now >= min(_compute_session_end(claims), claims["seen"] + _IDLE_SECONDS) or claims["id"] in self._signed_out
@@ -259,6 +277,7 @@ def _refuse_others(request: Request) -> None:
     if not is_same_origin or request.headers.get("x-console") != "1":
         detail = "only the console's own page may call this route; programs use the same routes without /console/api"
         raise Problem(Failure.FORBIDDEN, detail)
+
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if media_type not in {"", "application/json"}:
         raise Problem(Failure.MEDIA_TYPE, "send JSON with Content-Type: application/json")

@@ -29,6 +29,7 @@ _JSON_TYPES = {
     "array": "a JSON array",
     "object": 'a JSON object, such as {"topic": "ui"}',
 }
+"""The types whose query values are parsed as JSON, each with its description for errors."""
 
 
 def make_operation(name: str, route: Route) -> Operation:
@@ -68,6 +69,7 @@ def make_operation(name: str, route: Route) -> Operation:
 
 
 def _parse_query(call: Call, fields: Mapping[str, Schema]) -> dict[str, Any]:
+    """Return the known query parameters, each converted to its field's type. Raises ServiceError."""
     query = parsing.query(call.request)
     return {field: _parse_value(query, field, fields[field]) for field in query if field in fields}
 
@@ -135,6 +137,7 @@ def _simplify_schema(schema: Schema) -> Schema:
 
 
 def _make_parameter(name: str, schema: Schema, *, required: bool) -> Parameter:
+    """Describe a field as a query parameter. Objects and arrays are sent as JSON, so they appear as strings."""
     plain = {key: value for key, value in schema.items() if key != "description"}
     if schema.get("type") in {"object", "array"}:
         plain = {"type": "string"}
