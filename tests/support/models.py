@@ -98,11 +98,12 @@ def take_notes(handler):
 
 
 def chat(handler, text="Noted."):
-    """Answer as a chat's model: call the first tool if the user spoke last, else say the text. A stream only speaks."""
+    """Answer as a chat's model: call the last tool if the user spoke last, else say the text. A stream only speaks."""
     body = handler.body
     if body.get("tools") and body["messages"][-1]["role"] == "user" and not body.get("stream"):
-        tool = body["tools"][0]["function"]
-        arguments = dict.fromkeys(tool.get("parameters", {}).get("properties", ()), text)
+        tool = body["tools"][-1]["function"]
+        parameters = tool.get("parameters", {}).get("properties", {})
+        arguments = {name: 7 if schema.get("type") == "integer" else text for name, schema in parameters.items()}
         function = {"name": tool["name"], "arguments": json.dumps(arguments)}
         call = {"id": f"call-{len(body['messages'])}", "type": "function", "function": function}
         choice = {"message": {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"}

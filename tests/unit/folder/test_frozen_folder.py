@@ -33,7 +33,7 @@ with Memory(sys.argv[1], patience=10) as memory:
     try:
         memory.add("refused", user="ann")
     except Unavailable as error:
-        assert "make room" in str(error), error
+        assert "free some space" in str(error), error
     resource.setrlimit(resource.RLIMIT_FSIZE, unlimited)
     memory.add("There is room again.", user="ann")
 """
