@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.person_records import RecordFinder
-from mnemolog.projections.stores import sqlite
+from mnemolog.projections.stores import sqlite, sqlite_pages
 from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
@@ -40,7 +40,8 @@ def make_export(size):
 def test_five_times_the_export_reads_five_times_the_rows(monkeypatch):
     keys_read = []
     parse_row = sqlite.parse_checked_row
-    monkeypatch.setattr(sqlite, "parse_checked_row", lambda key, *row: keys_read.append(key) or parse_row(key, *row))
+    for module in (sqlite, sqlite_pages):
+        monkeypatch.setattr(module, "parse_checked_row", lambda *row: keys_read.append(row[0]) or parse_row(*row))
     monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", 2_000)
     monkeypatch.setattr("mnemolog.service.imports.directory._KEPT_SECONDS", 600)
     row_counts = []
