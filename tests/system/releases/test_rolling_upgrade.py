@@ -319,7 +319,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         check_published_turn(cluster, url)
         let_client_work()
         before["projector"].stop()
-        assert stack.run("projections", "drop-old").endswith(": 2\n")
+        assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
         let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
