@@ -99,8 +99,12 @@ def test_each_pattern_names_a_file_that_exists():
 
 
 def test_under_a_time_limit_what_is_never_cut_comes_first(tmp_path):
-    _, printed = run_suite(tmp_path, SUITE, "--minutes=60", "-v")
-    assert printed.index("test_medium PASSED") < printed.index("test_late PASSED")
+    files = SUITE | {"system/folder/test_kill.py": "def test_guarantee_9_a(): pass\ndef test_optional(): pass"}
+    options = ["--minutes=60", "--numprocesses=1", "--dist=loadgroup", "-v"]
+    _, printed = run_suite(tmp_path, files, *options)
+
+    assert printed.index("::test_medium") < printed.index("::test_optional")
+    assert printed.index("::test_medium") < printed.index("::test_late")
 
 
 def test_ci_samples_each_sdk_file_on_kafka_and_a_release_runs_it_whole(tmp_path):
