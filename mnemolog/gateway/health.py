@@ -6,7 +6,6 @@ The metrics are totals of all tenants, so tenants' credentials are not accepted:
 
 from __future__ import annotations
 
-import hmac
 from html import escape
 from typing import Any, NotRequired
 
@@ -18,7 +17,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.console import files
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure
-from mnemolog.service.health import WRITES
+from mnemolog.service.health import WRITES, has_metrics_token
 
 _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 CLOSED = {
@@ -111,11 +110,3 @@ async def metrics(call: Call) -> Response:
     if call.gateway.metrics is None:
         raise Problem(Failure.AWAY, "this server collects no metrics")
     return Response(await call.gateway.metrics(), media_type=_TEXT)
-
-
-def has_metrics_token(token: str, authorization: str) -> bool:
-    """Return whether an `Authorization` header carries the metrics token. Always False if no token is configured."""
-    scheme, _, credential = authorization.strip().partition(" ")
-    return (
-        bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(credential.strip().encode(), token.encode())
-    )

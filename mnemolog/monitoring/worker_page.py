@@ -10,9 +10,9 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from mnemolog.gateway.health import has_metrics_token
 from mnemolog.monitoring.metrics import Metrics
 from mnemolog.monitoring.partitions import MEDIA_TYPE, MonitoredRole, TopicWatcher, page
+from mnemolog.service.health import has_metrics_token
 from mnemolog.settings.settings import Settings
 
 

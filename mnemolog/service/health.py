@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Mapping
 
 from mnemolog.domain.plurals import format_count
@@ -45,3 +46,11 @@ class Health(UseCases):
             )
             report["advice"] = integrity.mend
         return report
+
+
+def has_metrics_token(token: str, authorization: str) -> bool:
+    """Return whether an `Authorization` header carries the metrics token. Always False if no token is configured."""
+    scheme, _, credential = authorization.strip().partition(" ")
+    return (
+        bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(credential.strip().encode(), token.encode())
+    )
