@@ -108,8 +108,9 @@ def test_an_extra_works_alone(extra: str, installed: Callable[[str], Path], tmp_
 
 
 @pytest.mark.parametrize("framework", FRAMEWORKS)
+@pytest.mark.parametrize("selection", ["first", "all"])
 def test_each_adapters_tests_pass_with_only_its_extra_installed(
-    framework: str, installed: Callable[[str], Path], tmp_path: Path
+    selection: str, framework: str, installed: Callable[[str], Path], tmp_path: Path
 ) -> None:
     """An adapter needs no library that only another extra brings."""
     python = installed(f"embedded,{framework}") / "python"
@@ -117,8 +118,11 @@ def test_each_adapters_tests_pass_with_only_its_extra_installed(
     tests = ROOT / "tests" / "unit" / "integrations" / f"test_{framework.replace('-', '_')}.py"
     options = f"-q --noconftest -p no:cacheprovider --rootdir {ROOT} -c {ROOT / 'pyproject.toml'}"
     options += " -o addopts=--import-mode=importlib"  # without development's plugins
+    if selection == "first":
+        options += " -k " + re.search(r"def (test_\w+)", tests.read_text())[1]
+
     found = said(f"{python} -m pytest {options} {tests}", tmp_path)
-    assert re.search(r"^\d+ passed in", found, re.MULTILINE), found
+    assert re.search(r"^\d+ passed(, \d+ deselected)? in", found, re.MULTILINE), found
 
 
 def test_the_readmes_programs_run_with_the_newest_libraries(installed, tmp_path):
