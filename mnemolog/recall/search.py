@@ -36,7 +36,7 @@ from mnemolog.projections.words.owners import WordSearch
 from mnemolog.recall.calibration.calibrator import Calibrator
 from mnemolog.recall.history.recent_queries import RecentQueries
 from mnemolog.recall.language.passages import keep_ends
-from mnemolog.recall.memories.handbook import prefer_steps
+from mnemolog.recall.memories.handbook import order_shared
 from mnemolog.recall.memories.search import HybridSearch
 from mnemolog.recall.messages import MessageSearch
 from mnemolog.recall.planning.memory_questions import ask_for_memories, ask_for_shared
@@ -157,7 +157,7 @@ class ScopedSearch:
             hits, waiting = await self._memories.find(self._find_partition(scope), scope, question, query)
         except Unavailable:
             return SearchAnswer([], waiting=1)
-        return SearchAnswer(prefer_steps(hits), waiting)
+        return SearchAnswer(order_shared(hits, question.text), waiting)
 
     async def find_secrets(self, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
         """Return which of some messages give a secret."""

@@ -20,8 +20,11 @@ def split_sentences_keeping_dates(text: str) -> list[str]:
     return [sentence for sentence in _SENTENCE_END_AFTER_WORD.split(text) if sentence.strip()]
 
 
-def find_passage(text: str, query: str, most_bytes: int) -> str:
-    """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
+def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: bool = False) -> str:
+    """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked.
+
+    With `prefers_beginning`, only the end is cut if the best sentence still fits then.
+    """
     room = most_bytes - 2 * len(_CUT.encode())
     pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
 
@@ -31,7 +34,9 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
     end = start + 1
 
     sizes = [len(piece.encode()) for piece in pieces]
-    room -= sizes[start]
+    if prefers_beginning and sum(sizes[:end]) <= room:
+        start = 0
+    room -= sum(sizes[start:end])
     while True:
         previous_room = room
         if end < len(pieces) and sizes[end] <= room:

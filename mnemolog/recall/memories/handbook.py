@@ -19,6 +19,8 @@ _NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
 _STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
 """Two numbered items, of which the first may follow the headings."""
 _LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
+_PART_NUMBER = re.compile(r"\(incomplete: part (\d{1,6}) of")
+_WORD = re.compile(r"\w+")
 _SHORT_CHARACTERS = 500
 _SEARCHED_CHARACTERS = 3_000
 _LEAST_STEPS_SHARE = 0.8
@@ -47,8 +49,55 @@ def name_note(row: MemoryRow) -> str:
     return f'in note "{name}"' if name and not is_repeated else ""
 
 
-def prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
-    """Return shared hits in the order in which they get a context's places, with scores to match. Pins need no place.
+def has_steps(text: str) -> bool:
+    """Tell whether a memory's text has numbered steps."""
+    return _STEPS.search(text, endpos=_SEARCHED_CHARACTERS) is not None
+
+
+def remove_heading_words(query: str, headings: str) -> str:
+    """Return a query without the words of a memory's headings. Those fit all of its text, so they select no passage."""
+    heading_words = _find_words(headings)
+    return _WORD.sub(lambda word: "" if word[0].casefold() in heading_words else word[0], query)
+
+
+def order_shared(hits: Sequence[RankedMemory], query: str) -> list[RankedMemory]:
+    """Return shared hits in the order in which they get a context's places, with scores to match.
+
+    If the query is a heading, its section comes first. A score cannot tell a heading from the same words in a text.
+    """
+    query_words = _find_words(query) if len(query) <= _MOST_HEADING_CHARACTERS else set()
+    named = [hit for hit in hits if _is_under_heading(hit, query_words)]
+    if not named:
+        return _prefer_steps(hits)
+
+    named.sort(key=lambda hit: _rank_in_section(hit, query_words))
+    ordered = [*named, *(hit for hit in hits if hit not in named)]
+    return [hit._replace(score=former.score) for hit, former in zip(ordered, hits, strict=True)]
+
+
+def _is_under_heading(hit: RankedMemory, query_words: set[str]) -> bool:
+    """Tell whether a query has one of a hit's headings whole, and no word that is in none of them."""
+    headings = find_headings(hit.memory)
+    if not query_words <= _find_words(headings):
+        return False
+    return any(words and words <= query_words for words in map(_find_words, headings.split(" / ")))
+
+
+def _rank_in_section(hit: RankedMemory, query_words: set[str]) -> tuple[bool, bool, int]:
+    """Return a sort key: steps before other text, a section before its subsections, and parts in their order."""
+    text = hit.memory["content"]
+    headings = find_headings(hit.memory)
+    is_in_subsection = not _find_words(headings.rpartition(" / ")[2]) <= query_words
+    part = _PART_NUMBER.match(text, len(headings))
+    return not has_steps(text), is_in_subsection, int(part[1]) if part else 1
+
+
+def _find_words(text: str) -> set[str]:
+    return set(_WORD.findall(text.casefold()))
+
+
+def _prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
+    """Return the hits with a page's steps among those that get a place. Pins need no place.
 
     All units of a page have its title's words, and the short ones score highest. So a page's steps take the place of
     the last of its short paragraphs, if they score nearly as well. The best hit always keeps its place.
@@ -56,7 +105,7 @@ def prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
     ranked = [hit for hit in hits if not hit.memory.get("pinned")]
     places = WEIGHTS.shared_places
     for index, steps in enumerate(ranked[places:], places):
-        if not _STEPS.search(steps.memory["content"], endpos=_SEARCHED_CHARACTERS):
+        if not has_steps(steps.memory["content"]):
             continue
         for place in range(places - 1, 0, -1):
             paragraph = ranked[place]

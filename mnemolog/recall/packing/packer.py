@@ -9,6 +9,7 @@ from mnemolog.domain.aggregates.message import GIVEN_LIMIT
 from mnemolog.domain.sharing import SHARED_LABEL
 from mnemolog.projections.words.splitting import has_question
 from mnemolog.recall.language.passages import add_last_question, find_passage
+from mnemolog.recall.memories.handbook import has_steps, remove_heading_words
 from mnemolog.recall.packing.lines import GAP_TOKENS, HEADING_TOKENS, ContextLine, Unit, identify_text
 from mnemolog.recall.packing.outlines import make_outline
 from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tokens
@@ -149,6 +150,9 @@ class Packer:
         while most_bytes >= LEAST_PASSAGE_BYTES:
             if line.whole:
                 passage = make_outline(line.text, line.query, most_bytes)
+            elif line.speaker == SHARED_LABEL and has_steps(line.text):
+                query = remove_heading_words(line.query, line.headings)
+                passage = find_passage(passage, query, most_bytes, prefers_beginning=True)
             else:
                 passage = find_passage(passage, line.query, most_bytes)
             cut = (line._replace(text=_complete_passage(passage, line, has_replies=bool(replies))), *replies)

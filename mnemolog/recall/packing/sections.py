@@ -48,9 +48,12 @@ def _pack_shared(packer: Packer, offer: Offer) -> None:
     cut_end = min(packer.tokens + int(budget * _CUT_SHARED_SHARE), room)
     spare_end = min(room - sum(map(packer.estimate, matches)), int(budget * _MOST_SHARED_END))
     whole_end = min(max(cut_end, int(budget * _LEAST_SHARED_END), spare_end), room)
+    leftover_end = room - sum(map(packer.estimate, [*offer.memories, *offer.matches, *offer.statements]))
     for unit in offer.shared:
         packer.fill([unit], whole_end, uncut=True)
         packer.fill([unit], cut_end)
+        if unit[0].id not in packer.taken and packer.has_room(unit, leftover_end):
+            return  # It will come with the leftovers, unless a weaker one takes that room now.
 
 
 def _pack_whole_answers(packer: Packer, offer: Offer) -> None:

@@ -281,3 +281,36 @@ def test_steps_take_the_place_of_a_short_paragraph_of_their_own_page(memory, pag
 
     found = list_shared(memory, "A new door badge?")
     assert (len(found), steps in found) == (3, page == "badges")
+
+
+def share_sections(memory, *texts):
+    """Store texts such as "Page / Section: Body." as an import does."""
+    rows = [{"text": text, "metadata": {"section": text.split(": ")[0].split(" / ")[-1]}} for text in texts]
+    memory.add_many(rows, user=SHARED)
+    memory.wait_indexed(user=SHARED)
+
+
+def write_steps(first, last):
+    return "\n".join(f"{n}. Turn the small wheel on the left until the lamp is lit." for n in range(first, last + 1))
+
+
+@pytest.mark.parametrize(("query", "is_found"), [("how to renew?", True), ("How to renew a pass?", False)])
+def test_a_section_that_is_asked_by_its_heading_beats_texts_with_the_same_words(memory, query, is_found):
+    section = f"Badges / How to renew: {write_steps(1, 3)}"
+    share_sections(memory, section, *(f"Desk {n}: Ask how to renew a pass." for n in range(4)))
+    assert (section in list_shared(memory, query, threshold=0)) == is_found
+
+
+def test_the_parts_of_a_procedure_get_room_before_another_section(memory):
+    first = f"Safe: (incomplete: part 1 of 2)\n{write_steps(1, 23)}"
+    second = f"Safe: (incomplete: part 2 of 2)\n{write_steps(24, 45)}"
+    share_sections(memory, first, second, "Safe / Care: " + "Keep the safe dry. " * 50)
+    assert {first, second} <= set(list_shared(memory, "Safe", threshold=0))
+
+
+@pytest.mark.parametrize(("query", "shown"), [("Safe", "Safe: 1. Turn"), ("Where is the safe's key?", "the key")])
+def test_a_cut_procedure_keeps_its_first_step_unless_a_later_one_is_asked_for(memory, query, shown):
+    share_sections(memory, f"Safe: {write_steps(1, 20)}\n21. Shut the safe, and hide the key.")
+    (text,) = list_shared(memory, query, threshold=0, budget=250)
+    assert shown in text
+    assert text.endswith("(incomplete: the rest did not fit)")
