@@ -5,6 +5,8 @@ import uuid
 import pytest
 
 from mnemolog import Memory
+from mnemolog.domain.bookkeeping import ERASED_STEP
+from mnemolog.domain.transcript import ACCEPTS, FOLLOWS
 from mnemolog.service.imports.ids import OwnerIds
 
 pytestmark = pytest.mark.unit
@@ -87,3 +89,19 @@ def test_the_reversal_of_an_undo_that_an_earlier_release_has_imported_arrives(so
     source.undo(of=undo.id).apply()
     for export in (source.export(), older):
         assert bring(export, copy) == ["When?", "At seven."]
+
+
+@pytest.mark.parametrize("part_bytes", [1, 1_000_000])
+@pytest.mark.parametrize("mark", [FOLLOWS, ACCEPTS, ERASED_STEP])
+def test_a_mark_names_the_imported_message_even_from_a_later_part(source, copy, monkeypatch, mark, part_bytes):
+    def link_to(message):
+        return {mark: {"reply": message["id"]} if mark == ERASED_STEP else message["id"]}
+
+    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    source.conversation("shop").add_many([{"role": "assistant", "text": "One."}, {"role": "user", "text": "Two."}])
+    export = source.export()
+    export["messages"][1]["metadata"] = link_to(export["messages"][0])
+    bring(export, copy)
+
+    first, second = copy.export()["messages"]
+    assert second["metadata"] == link_to(first)
