@@ -16,7 +16,7 @@ from typing import IO
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, OwnerHint, Problem
 from mnemolog.client.importer.person import ExportedPerson
-from mnemolog.client.importer.report import format_count
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.sharing import SHARED
 
 _SPOOL_MEMORY_BYTES = 1 << 20

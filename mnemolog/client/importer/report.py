@@ -6,10 +6,8 @@ from dataclasses import dataclass, field
 from os.path import commonprefix
 from pathlib import PurePath
 
-from mnemolog.client.importer.items import (
-    Project,
-    Skipped,
-)
+from mnemolog.client.importer.items import Project, Skipped
+from mnemolog.domain.plurals import format_count
 
 MAX_LISTED = 100
 _LISTED_FILES = 3
@@ -102,10 +100,10 @@ class ImportReport:
     def add_new_forms(self, count: int, sources: str = "files") -> None:
         """Say that memories of an earlier release are replaced, although their `sources` have not changed."""
         if count:
-            memories = "memory" if count == 1 else "memories"
+            memories = format_count(count, "shared memory")
             self.notices.append(
-                f"this import replaces {count:,} shared {memories} from {sources} with new forms. No answer becomes"
-                " outdated. Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
+                f"this import replaces {memories} from {sources} with new forms. No answer becomes outdated."
+                " Set MNEMOLOG_KEEP_GIVEN=true to keep the old texts that answers were based on"
             )
 
     def add_moved_pin(self, old_text: str, new_text: str) -> None:
@@ -123,11 +121,6 @@ class ImportReport:
                 f"a project's folder is not on this machine, so its data goes to {project.agent}, which no hook reads."
                 " Import it again with the --agent of that project"
             )
-
-
-def format_count(number: int, noun: str) -> str:
-    """Return a number with a regular noun, such as "1 item" or "2,000 items"."""
-    return f"{number:,} {noun}" if number == 1 else f"{number:,} {noun}s"
 
 
 def quote(text: str) -> str:

@@ -57,20 +57,20 @@ class Restatements:
         self._by_unnamed_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_former_text: defaultdict[str, list[str]] = defaultdict(list)
         for key, unit in (pair for page_units in units.values() for pair in page_units.items()):
-            self._by_text[_fold(unit.text)].append(key)
+            self._by_text[remove_layout(unit.text)].append(key)
             if unit.folder:
-                self._by_text[_fold(unit._replace(folder="").text)].append(key)
-            self._by_unnamed_text[_fold(unit._replace(name="").text)].append(key)
-            self._by_former_text[_fold(unit.text_without_labels)].append(key)
+                self._by_text[remove_layout(unit._replace(folder="").text)].append(key)
+            self._by_unnamed_text[remove_layout(unit._replace(name="").text)].append(key)
+            self._by_former_text[remove_layout(unit.text_without_labels)].append(key)
 
     def find(self, entry: Entry) -> Restatement | None:
         """Return the new forms of a memory, or None if its content has changed or gone."""
         page = self._pages.get(entry.metadata[ORIGIN])
-        if keys := self._by_text.get(_fold(entry.text)):
+        if keys := self._by_text.get(remove_layout(entry.text)):
             return Restatement(keys)
 
         if FORM not in entry.metadata:
-            if keys := self._by_former_text.get(_fold(entry.text)):
+            if keys := self._by_former_text.get(remove_layout(entry.text)):
                 return Restatement(keys)
             return self._find_regrouped(entry, page) if page else None
 
@@ -78,7 +78,7 @@ class Restatements:
             return None
         # Its file may have been renamed.
         text = entry.text.removeprefix(name_subject(str(entry.metadata.get("source")))).lstrip(" /:")
-        keys = [key for key in self._by_unnamed_text.get(_fold(text), ()) if key not in self._stored_keys]
+        keys = [key for key in self._by_unnamed_text.get(remove_layout(text), ()) if key not in self._stored_keys]
         return Restatement(keys) if keys else None
 
     def select_hidden(self, entry: Entry, lost_text: str) -> str:
@@ -99,7 +99,7 @@ class Restatements:
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
         """Return the new forms of a memory in which an earlier reader has left markup, if its page still has it."""
         section = entry.metadata.get("section")
-        body = _remove_headings(entry.text, section)
+        body = remove_headings(entry.text, section)
         lines = [str(section or ""), *body.replace(ONE_ROW, "\n").split("\n")]
         if not all(self._has_line(page, line) for line in lines):
             return None
@@ -137,11 +137,12 @@ class Line(NamedTuple):
 def list_lines(text: str, metadata: Mapping[str, object]) -> list[Line]:
     """Return the lines of a unit that have words."""
     origin, section = metadata.get(ORIGIN), metadata.get("section")
-    body = PART_NAME.sub("", _remove_headings(text, section))
+    body = PART_NAME.sub("", remove_headings(text, section))
     return [Line(str(origin), str(section), line) for line in body.splitlines() if _WORD.search(line)]
 
 
-def _remove_headings(text: str, section: object) -> str:
+def remove_headings(text: str, section: object) -> str:
+    """Return the body of a memory whose innermost heading is `section`."""
     return text.split(f"{section}: ", 1)[-1] if section else text
 
 
@@ -167,7 +168,7 @@ def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: 
     return None if is_extended else Restatement([best], is_merged=True)
 
 
-def _fold(text: str) -> str:
+def remove_layout(text: str) -> str:
     """Return a text without emphasis and layout. Signs stay, because `< 5` is another rule than `> 5`."""
     return " ".join(_WORD_OR_SIGN.findall(PART_NAME.sub("", text)))
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
@@ -192,7 +192,20 @@ def _make_unit(part: _Part, part_name: str) -> Unit:
     headings = tuple(_name_heading(scope) for scope in path if scope.kind != "label")
     labels = tuple(scope.text for scope in path if scope.kind == "label")
     body = _write_body(part, len(path))
-    return Unit("", headings, f"{part_name}\n{body}" if part_name else body, containers=labels)
+    paragraphs = _write_paragraphs(part, len(path))
+    return Unit("", headings, f"{part_name}\n{body}" if part_name else body, containers=labels, paragraphs=paragraphs)
+
+
+def _write_paragraphs(part: _Part, depth: int) -> tuple[str, ...]:
+    """Return a part's body in pieces. A procedure is one piece, and so is each scope at `depth`."""
+    groups = [part[:1]]
+    for previous, fragment in pairwise(part):
+        shares_scope = len(_find_path([previous, fragment])) > depth
+        if shares_scope or (previous.is_in_procedure and fragment.is_in_procedure):
+            groups[-1].append(fragment)
+        else:
+            groups.append([fragment])
+    return tuple(_write_body(group, depth) for group in groups)
 
 
 def _name_heading(scope: Scope) -> str:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import NamedTuple
 
 ONE_ROW = "(one row of a table)"
-PART_NAME = re.compile(r"\(incomplete: part \d++ of \d++\)\n?")
-"""What `name_part` returns. It changes whenever a section gets another part, so comparisons leave it out."""
+_SHORTENED = "(incomplete: part of a section)"
+PART_NAME = re.compile(r"\(incomplete: part (?:\d++ of \d++|of a section)\)\n?")
+"""How a part's body begins. That changes whenever a section gets another part, so comparisons leave it out."""
 
 
 class Unit(NamedTuple):
     """What a reader needs whole: a `body`, under the `title` of the front matter and under its `headings`.
 
     `name` is the file's, if the page has no title. `containers` are the labels of the tabs and admonitions around it.
-    `folder` tells the page from others of the same title.
+    `folder` tells the page from others of the same title. `paragraphs` are the pieces of the body that can be left out
+    singly, if the page was divided by section.
     """
 
     title: str
@@ -23,6 +26,7 @@ class Unit(NamedTuple):
     name: str = ""
     containers: tuple[str, ...] = ()
     folder: str = ""
+    paragraphs: tuple[str, ...] = ()
 
     @property
     def labels(self) -> list[str]:
@@ -47,6 +51,11 @@ class Unit(NamedTuple):
     def text_without_title(self) -> str:
         """The text as release 0.5.0 stored it: only the headings and the body."""
         return Unit("", self.headings, self.body).text
+
+    def keep_paragraphs(self, paragraphs: Sequence[str]) -> Unit:
+        """Return the unit with only some of its paragraphs. It then says that it is incomplete."""
+        body = "\n\n".join(paragraphs)
+        return self._replace(body=f"{_SHORTENED}\n{body}", paragraphs=tuple(paragraphs))
 
 
 def name_part(number: int, count: int) -> str:

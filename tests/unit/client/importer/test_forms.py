@@ -175,11 +175,53 @@ def test_a_pin_follows_each_paragraph_when_a_section_is_divided_anew(site):
     assert [site.find(word).pinned for word in ("dogs", "cats", "rats")] == [True, True, False]
 
 
-def test_a_retired_part_stays_retired_until_it_changes_and_is_then_named(site):
+def test_a_retired_part_stays_retired_when_a_neighbour_changes(site):
     site.share("Pets.md", write_paragraphs("dogs", "cats"))
     site.memory.retire(site.find("dogs").id)
     site.share("Pets.md", write_paragraphs("dogs", "cats", "mice"))
     assert "dogs" not in " ".join(site.list_texts())
 
     (notice,) = site.share("Pets.md", write_paragraphs("dogs", "fish", "mice")).notices
+    assert "stays retired" in notice
+    assert "dogs" not in " ".join(site.list_texts())
+    assert site.find("fish").text.startswith("Pets: (incomplete: part of a section)\nfish")
+
+
+def test_a_paragraph_that_joins_a_retired_one_stays_shared(site):
+    site.share("Pets.md", write_paragraphs("dogs", "cats", "mice"))
+    site.memory.retire(site.find("dogs").id)
+    site.share("Pets.md", write_paragraphs("cats", "mice"))
+    assert site.list_texts() == [f"Pets: (incomplete: part of a section)\n{write_paragraphs('mice')}"]
+
+
+def test_restoring_a_retired_section_shares_its_present_text(site):
+    site.share("Pets.md", "Dogs pay 5.\n\nCats pay 3.")
+    retired = site.find("Dogs")
+    site.memory.retire(retired.id)
+    (notice,) = site.share("Pets.md", "Dogs pay 5.").notices
+    assert site.list_texts() == []
+    assert f"restore memory {retired.id}" in notice
+
+    site.share("Pets.md", "Dogs pay 5.\n\nCats pay 4.")
+    site.memory.restore(retired.id)
+    site.share()
+    assert site.list_texts() == ["Pets: Dogs pay 5.\n\nCats pay 4."]
+
+
+def test_a_corrected_paragraph_does_not_return_with_a_changed_neighbour(site):
+    site.share("Pets.md", "Dogs pay 5.\n\nCats pay 3.")
+    corrected = site.memory.update(site.find("Dogs").id, text="Pets: Dogs pay 6.\n\nCats pay 3.")
+    site.share("Pets.md", "Dogs pay 5.\n\nCats pay 4.")
+    assert set(site.list_texts()) == {corrected.text, "Pets: (incomplete: part of a section)\nCats pay 4."}
+
+    site.memory.retire(corrected.id)
+    site.share("Pets.md", "Dogs pay 6.\n\nCats pay 4.")
+    assert site.list_texts() == ["Pets: Dogs pay 6.\n\nCats pay 4."]
+
+
+def test_a_retired_procedure_with_a_changed_step_is_shared_whole_and_named(site):
+    site.share("Card.md", "Step 1: Freeze it.\n\nStep 2: Phone us.")
+    site.memory.retire(site.find("Freeze").id)
+    (notice,) = site.share("Card.md", "Step 1: Freeze it.\n\nStep 2: Write to us.").notices
     assert "is shared again" in notice
+    assert site.list_texts() == ["Card: Step 1: Freeze it.\nStep 2: Write to us."]
