@@ -10,9 +10,11 @@ from typing import Any
 
 import pytest
 
+from mnemolog import SHARED
 from mnemolog.client import Conflict, Invalid, Memory, NotAllowed, NotFound
+from mnemolog.client.importer import import_items, read_exports
 from tests.support.memory_stories import Remembers, opened
-from tests.support.sdk.servers import Server
+from tests.support.sdk.servers import Runtime, Server
 
 pytestmark = pytest.mark.sdk
 README = Path(__file__).parents[2] / "README.md"
@@ -117,3 +119,28 @@ def test_guarantee_4_eight_processes_put_one_key(small_server: Server, tenant: s
     assert [version.version for version in history] == list(range(1, len(accepted) + 1))
     assert sorted(version.text for version in history) == sorted(accepted)
     assert entry.version == len(accepted) >= 8 * 6
+
+
+def test_an_imported_procedure_comes_whole_and_stays_retired(runtime: Runtime, tenant: str, tmp_path: Path) -> None:
+    """A second import changes nothing, and a new paragraph beside the retired steps does not bring them back."""
+    steps = "<Steps>\n<Step>\nFreeze it.\n</Step>\n<Step>\nPhone us.\n</Step>\n</Steps>\n"
+    page = tmp_path / "Lost card.mdx"
+
+    with (
+        runtime.serve(model="hashing", shared="true") as server,
+        Memory(server.url, token=program_of(server, tenant)) as memory,
+    ):
+
+        def import_and_ask(text: str) -> dict[str, str]:
+            page.write_text(text)
+            assert not import_items(memory, read_exports([page]), user=SHARED).problems
+            memory.wait_indexed(user=SHARED)
+            return {item.text: item.id for item in memory.context("Lost card", user="ann").items}
+
+        found = import_and_ask(steps)
+        assert list(found) == ["Lost card: 1. Freeze it.\n2. Phone us."]
+        assert import_and_ask(steps) == found
+
+        memory.retire(*found.values())
+        found = import_and_ask(f"{steps}\nIt is free.")
+        assert list(found) == ["Lost card: (incomplete: part of a section)\nIt is free."]

@@ -47,6 +47,7 @@ EXAMPLES = {
     "a second import brings a reversal": "a=learned; b=undo chat@a; c=rehearse move; d=reverse undo; e=move",
     "a second import brings a regeneration": "a=said; b=rehearse move; c=regenerate@a; d=move",
     "messages survive round trips": "a=stopped; b=blocked; c=synced; d=rename; e=undo and reverse@a; f=rebuild",
+    "a second import undoes no edit": "a=imported procedure; b=reword@a; c=retry@a; d=retire@b; e=retry@a",
     "memories survive round trips": "a=imported; b=filed by claude; c=retire@b; d=import own export; e=restore@b",
     "an undo takes only its own memories": "a=noted in chat; b=written for a year; c=undo chat@a; d=undo memory@b",
 }

@@ -119,5 +119,5 @@ READERS = {
     "thread": Reader(View.PROMPT, lambda story: adapters.run_langchain(story, "Hello!"), after=["paid in langchain"]),
     "messages": Reader(View.MESSAGES, _search_messages),
     "export": Reader(View.STORE, Story.export_records),
-    "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared"]),
+    "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
 }

@@ -157,10 +157,22 @@ def written_for_a_year(story):
 
 def imported(story):
     thing = story.add_thing("memory")
-    file = story.store.files / f"{story.agent}{thing.label}.md"
-    file.write_text(f"- {thing.text}\n")
-    story.create(thing, lambda: import_items(story.memory, read_exports([file]), **story.name_owner(thing)))
+    _import_page(story, thing, f"- {thing.text}\n")
     story.expect.has(thing.fact, _REMEMBERED)
+
+
+def imported_procedure(story):
+    """Share a page whose fact is in a step. The pin lets it reach every reader, whatever the question."""
+    thing = story.add_thing("memory", is_shared=True)
+    _import_page(story, thing, f"<Steps>\n<Step>\nListen.\n</Step>\n<Step>\n{thing.text}\n</Step>\n</Steps>\n")
+    story.memory.update(story.need_memory(thing).id, pinned=True)
+    story.expect.has(thing.fact, View.CONTEXT | View.PINS)
+
+
+def _import_page(story, thing, text):
+    file = story.store.files / f"{story.agent}{thing.label}.md"
+    file.write_text(text)
+    story.create(thing, lambda: import_items(story.memory, read_exports([file]), **story.name_owner(thing)))
 
 
 def filed_by_claude(story):
