@@ -20,7 +20,7 @@ def parse_timezone(name: str) -> tzinfo:
         if has_database
         else "this system has no time zone database, so install one with `pip install tzdata`"
     )
-    message = f"there is no time zone named {name[:_MAX_NAME_LENGTH]!r}; {remedy}"
+    message = f"unknown time zone {name[:_MAX_NAME_LENGTH]!r}; {remedy}"
     raise ValueError(message)
 
 

@@ -141,7 +141,7 @@ class Projector:
                 return checkpoint
             _log.error(
                 "partition %d: the views contain facts up to offset %d that the log no longer has; "
-                "they are rebuilt from the log",
+                "rebuilding them from the log",
                 self._partition,
                 checkpoint.offset,
             )

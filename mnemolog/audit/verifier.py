@@ -464,7 +464,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if verb != "heads":
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
         if verb == "receipt":
-            command.add_argument("--strict", action="store_true", help="also exit with 1 if a store was not searched")
+            command.add_argument(
+                "--strict", action="store_true", help="also exit with status 1 if a store was not searched"
+            )
 
     options = parser.parse_args(arguments)
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
@@ -500,7 +502,7 @@ def _run_checks(options: argparse.Namespace) -> tuple[str, list[str]]:
     folder = options.path if options.verb == "heads" else options.heads
     heads: Sequence[Mapping[str, Any]] = ()
     if folder is not None:
-        refuse_if(not options.trust, "--heads needs --trust: the public key of the auditor who signed them")
+        refuse_if(not options.trust, "--heads requires --trust: the public key of the auditor who signed them")
         heads = read_heads(folder)
         check_heads(heads, options.trust)
 

@@ -15,13 +15,17 @@ def add_clients(parser: argparse.ArgumentParser) -> None:
     create = add_subcommand(group, "create", "create a client, and print its secret once")
     add_tenant_option(create, "the tenant whose data the client may use")
     create.add_argument("--id", help="the client's id (default: a random one)")
-    create.add_argument("--identityzone", help="the provider's host label; other labels then name subscriber tenants")
-    create.add_argument("--subscribers", help="the only subscriber labels that are allowed, separated by commas")
+    create.add_argument(
+        "--identityzone", help="the provider's subdomain; any other subdomain then selects a subscriber tenant"
+    )
+    create.add_argument("--subscribers", help="comma-separated list of allowed subscriber subdomains")
     add_role_option(create, ("auditor", "admin", "eraser"), "program (default: admin)")
-    create.add_argument("--no-admin", action="store_true", help="the client may not change the retention policy")
+    create.add_argument(
+        "--no-admin", action="store_true", help="do not allow the client to change the retention policy"
+    )
     create.add_argument("--url", help="the server URL to print (default: the running server's)")
     revoke = add_subcommand(group, "revoke", "revoke a client")
     revoke.add_argument("id", help="the client's id")
-    revoke.add_argument("--tenant", help="the client's tenant, if several have one with this id")
+    revoke.add_argument("--tenant", help="the client's tenant, if the id exists in several tenants")
     listing = add_subcommand(group, "list", "list the valid clients, and when each was last used")
     add_credential_verbs(create, revoke, listing, "clients")

@@ -45,7 +45,7 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
     """Return the arguments for `Memory` or `AsyncMemory`."""
     if url := find_server(options):
         if options.data:
-            _log.warning("--data is not used, because --to names a server")
+            _log.warning("--data is ignored, because --to names a server")
         return {"where": url, "token": options.token, "tenant": options.tenant}
     if getattr(options, "dry_run", False):  # a dry run must not persist settings in the folder
         for name in OF_FOLDER:

@@ -160,12 +160,12 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
     ):
         command = add_subcommand(group, kind, summary)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
-        add_tenant_option(command, "the tenant of the data")
+        add_tenant_option(command, "the tenant that owns the data")
         _add_erase_options(command, kind)
     owner = add_subcommand(group, "owner", "erase all memories and messages that one agent stores about one user")
     owner.add_argument("agent", help="the agent")
     owner.add_argument("invoker", metavar="user", help="the user")
-    add_tenant_option(owner, "the tenant of the data")
+    add_tenant_option(owner, "the tenant that owns the data")
     _add_erase_options(owner, "owner")
     tenant = add_subcommand(
         group, "tenant", "erase all memories, messages and memory spaces of a tenant; credentials and policy stay"

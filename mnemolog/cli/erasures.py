@@ -85,9 +85,9 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
 def add_erasures(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erasures`."""
     group = add_verbs(parser)
-    listing = add_subcommand(group, "list", "write the list of a log's erasures; it contains ids and hashes, no texts")
+    listing = add_subcommand(group, "list", "write the list of erasures to a file; it contains only ids and hashes")
     listing.add_argument("file", metavar="FILE", type=Path, help="the output file; an older list is replaced")
-    listing.add_argument("--force", action="store_true", help="also replace the list of another log")
+    listing.add_argument("--force", action="store_true", help="overwrite the file even if it belongs to another log")
     add_epilog(listing, _LIST_EPILOG)
     applying = add_subcommand(group, "apply", "reapply a list's erasures, holds and undos to this log")
     applying.add_argument("file", metavar="FILE", type=Path, help="the file that `erasures list` wrote")

@@ -29,7 +29,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     Raises NotFound for an unknown person, and BadConfiguration if a server is used and no person is named.
     """
     if options.user is None and find_server(options):
-        message = "name the user, as in `mnemolog export ann`"
+        message = "specify the user, as in `mnemolog export ann`"
         raise BadConfiguration(message)
     with open_existing(settings, options) as memory:
         try:

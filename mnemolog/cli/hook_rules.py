@@ -88,7 +88,7 @@ def _adopt_installed_options(options: argparse.Namespace) -> None:
     paths = {values: path for path, values in _list_installed()}
     if len(paths) > 1:
         files = " and ".join(map(str, paths.values()))
-        message = f"the hooks in {files} use different memories: name one with --data or --to"
+        message = f"the hooks in {files} use different memories: choose one with --data or --to"
         raise MnemologError(message)
     for values in paths:
         for name, value in zip(_MEMORY_OPTIONS, values, strict=True):
@@ -108,6 +108,6 @@ def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
             parse_hook_options(arguments, installed := argparse.Namespace())
             # The file may have come with a clone, and must not choose who gets the person's token.
             if installed.to and path.resolve() != user_path.resolve():
-                message = f"the hooks in {path} use a server: if you trust it, name it with --to"
+                message = f"the hooks in {path} use a server: if you trust it, specify it with --to"
                 raise MnemologError(message)
             yield path, tuple(getattr(installed, name) for name in _MEMORY_OPTIONS)

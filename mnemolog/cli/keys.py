@@ -66,7 +66,7 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
     key = KeyFile.read(options.file)
     url = options.url or key.url
     if not url:
-        message = "--url must name a mnemolog server: the key file names none"
+        message = "--url is required, because the key file has no server URL"
         raise BadConfiguration(message)
     document = key.document | {"grant": renewed(key, url)}
     Signer(KeyFile(document))  # checks that the new file can be used
@@ -87,7 +87,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     add_epilog(create, _CREATE_EPILOG)
     revoke = add_subcommand(group, "revoke", "revoke a key; it stays usable until its current grant expires")
     revoke.add_argument("id", help="the key's id")
-    revoke.add_argument("--tenant", help="the key's tenant, if several have one with this id")
+    revoke.add_argument("--tenant", help="the key's tenant, if the id exists in several tenants")
     listing = add_subcommand(group, "list", "list the valid keys")
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
         add_common_options(command)
@@ -96,7 +96,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
         command.set_defaults(run=run_verb, kind="keys", verb=verb)
     renewal = add_subcommand(group, "renew", "renew a key's grant over HTTP, and save it in the key file")
     renewal.add_argument("file", type=Path, metavar="FILE", help="the key file from `keys create --json`")
-    renewal.add_argument("--url", help="a mnemolog server (default: the one that the file names)")
+    renewal.add_argument("--url", help="the server's URL (default: the URL in the key file)")
     add_common_options(renewal)
     renewal.set_defaults(run=renew)
     authority = add_subcommand(

@@ -31,7 +31,7 @@ def add_learn(parser: argparse.ArgumentParser) -> None:
         "--timezone",
         metavar="ZONE",
         type=_check_timezone,
-        help="the time zone in which messages are dated, like Asia/Seoul",
+        help="the time zone for message dates, such as Asia/Seoul",
     )
     parser.add_argument("--failed", action="store_true", help="also retry the messages that failed")
     parser.add_argument("--dry-run", action="store_true", help="only estimate the tokens, without calling the model")
@@ -51,7 +51,7 @@ def _check_timezone(name: str) -> str:
 def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
     """Estimate and run the learning; return 1 if any message failed. Raises NotFound if there is no memory."""
     if not memory_exists(settings, options):
-        message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
+        message = f"there is no memory in {settings.data}; specify its folder with --data, or a server with --to"
         raise NotFound(message)
 
     total = Learned()
@@ -157,7 +157,7 @@ def _describe_result(plan: _Plan, total: Learned, options: argparse.Namespace) -
         )
         for entry in total.retractions:
             command = shlex.join(["mnemolog", "forget", "--user", entry.user, "--agent", entry.agent])
-            yield f"A user has taken something back. To plan its erasure: {command} --about {entry.id}"
+            yield f"A user has retracted something. To plan its erasure: {command} --about {entry.id}"
         if total.failed:
             yield f"Not fully learned: {_count(len(total.failed), 'message', 'messages')}. To try again, add --failed."
 

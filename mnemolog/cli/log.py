@@ -135,7 +135,7 @@ def add_log(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog log`."""
     group = add_verbs(parser)
     show = add_subcommand(group, "show", "print the newest facts, or those about one item")
-    show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name, or the id at its end")
+    show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or id")
     show.add_argument(
         "--last", type=parse_count, default=20, metavar="N", help="number of recent facts to show (default 20)"
     )

@@ -209,7 +209,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
     ):
         command = add_subcommand(group, verb, summary)
         if verb != "list":
-            command.add_argument("user", help="the user's name, as agents and memory spaces use it")
+            command.add_argument("user", help="the user's name, as used by agents and memory spaces")
         add_tenant_option(command, "the user's tenant")
         if verb == "export":
             command.add_argument("--text", action="store_true", help="write readable text instead of JSON")
@@ -222,7 +222,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
             command.add_argument(
                 "--idempotency-key",
                 metavar="KEY",
-                help="an idempotency key; a retry with the same key keeps newer data",
+                help="an idempotency key; a retry with the same key does not erase newer data",
             )
             command.add_argument("--receipt", type=Path, metavar="FILE", help="write a signed receipt to this file")
             command.add_argument(

@@ -179,7 +179,7 @@ def add_retention(parser: argparse.ArgumentParser) -> None:
     add_epilog(sweep, _SWEEP_EPILOG)
 
     status = add_subcommand(
-        group, "status", "show what is hidden but not erased, and what may still contain erased data"
+        group, "status", "show data that is hidden but not yet erased, and where copies of erased data may remain"
     )
     status.add_argument("--log", action="store_true", help="also search the log for erased values")
     add_epilog(status, _STATUS_EPILOG)

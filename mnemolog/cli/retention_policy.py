@@ -42,7 +42,7 @@ def add_policy_verbs(group: Subcommands) -> None:
     change.set_defaults(run=_set_policy)
     for command in (show, change):
         add_connection_options(command)
-        add_runtime_option(command, "where the data is stored, unless a server is named")
+        add_runtime_option(command, "where the data is stored, unless a server is specified")
 
 
 def _show_policy(settings: Settings, options: argparse.Namespace) -> int:

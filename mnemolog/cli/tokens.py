@@ -15,7 +15,8 @@ def add_tokens(parser: argparse.ArgumentParser) -> None:
     create = add_subcommand(group, "create", "create an API token, and print it once")
     add_tenant_option(create, "the tenant whose data the token gives access to")
     create.add_argument(
-        "--name", help="the token's id, permanently recorded as the author of its writes; name a program, not a user"
+        "--name",
+        help="the token's id, permanently recorded as the author of its writes; name it after a program, not a user",
     )
     create.add_argument(
         "--user",
@@ -29,7 +30,7 @@ def add_tokens(parser: argparse.ArgumentParser) -> None:
     )
     revoke = add_subcommand(group, "revoke", "revoke an API token")
     revoke.add_argument("id", help="the token's name or id, as `tokens list` shows it")
-    revoke.add_argument("--tenant", help="the token's tenant, if several have one with this id")
+    revoke.add_argument("--tenant", help="the token's tenant, if the id exists in several tenants")
     listing = add_subcommand(group, "list", "list the valid tokens, and when each was last used")
-    listing.add_argument("--user", help="only tokens of this user; without it, no names are shown")
+    listing.add_argument("--user", help="only this user's tokens; user names are not shown otherwise")
     add_credential_verbs(create, revoke, listing, "tokens")

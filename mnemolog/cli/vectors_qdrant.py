@@ -39,7 +39,7 @@ _POLL_SECONDS = 0.1
 async def migrate(settings: Settings, options: argparse.Namespace) -> int:
     """Run `mnemolog vectors migrate`; return the exit code. Raises BadConfiguration, Unavailable."""
     if not settings.qdrant:
-        message = "MNEMOLOG_QDRANT must name the Qdrant server that has the vectors to replace"
+        message = "MNEMOLOG_QDRANT must name the Qdrant server whose vectors you want to migrate"
         raise BadConfiguration(message)
     async with AsyncExitStack() as stack:
         client = create_qdrant_client(settings)
@@ -115,8 +115,8 @@ def _print_migration(migration: MigrationResult, model: str) -> int:
         )
         return 1
     sys.stdout.write(
-        f"the new index is in use. Restart workers and gateways with MNEMOLOG_MODEL={model}, the workers first;\n"
-        f"when the last of them has it, run `mnemolog vectors migrate --model {model} --drop`\n"
+        f"the new index is in use. Restart workers and gateways with MNEMOLOG_MODEL={model}, workers first;\n"
+        f"once all have restarted, run `mnemolog vectors migrate --model {model} --drop`\n"
     )
     return 0
 

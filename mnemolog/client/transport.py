@@ -97,7 +97,9 @@ def open_transport(
         where = variables.url if where is None else where
         token = variables.token if token is None else token
     if not where:
-        message = 'no memory was named. Pass a folder, as in Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
+        message = (
+            'no memory was specified. Pass a folder, as in Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
+        )
         raise Invalid(message)
     _require_place(where)
 
@@ -113,7 +115,8 @@ def open_transport(
         raise Invalid(message)
     if server_arguments:
         _log.warning(
-            "%s: not used for a folder; whoever can open it has all rights. Leave it out, or connect to a server",
+            "%s: not used for a folder, because anyone who can open it has full access. Leave it out, "
+            "or connect to a server",
             " and ".join(server_arguments),
         )
     if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
@@ -177,7 +180,9 @@ class FolderTransport:
         except BadConfiguration as error:
             raise Invalid(str(error)) from None
         except ModuleNotFoundError as error:
-            message = f'a memory in a folder needs {error.name}: pip install ".[embedded]" in a checkout of mnemolog'
+            message = (
+                f'opening a data folder requires {error.name}: pip install ".[embedded]" in a checkout of mnemolog'
+            )
             raise Invalid(message) from error
         self._unanswered = _UnansweredWrites()
         self._finalizer = weakref.finalize(self, self._lease.abandon)

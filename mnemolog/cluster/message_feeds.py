@@ -61,7 +61,7 @@ class MessageFeeds:
             self._is_prepared = True
         except Unavailable as error:
             if self._trouble != str(error):
-                _log.warning("embedding messages is delayed: %s; retrying", error)
+                _log.warning("cannot embed messages: %s; retrying", error)
             self._trouble = str(error)
         return self._is_prepared
 

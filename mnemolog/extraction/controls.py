@@ -88,7 +88,7 @@ class Controls:
 
     def _fail(self, consequence: str) -> bool:
         _log.warning(
-            "the model %s failed a control question, so %s. Use a more capable model (docs/guide/learning.md)",
+            "the model %s failed a test question, so %s. Use a more capable model (docs/guide/learning.md)",
             self._reader.model,
             consequence,
         )

@@ -53,8 +53,8 @@ async def ask_about_request(reader: ModelReader, typed: str, sentence: str, mete
         return await reader.ask(Prompt(_INSTRUCTIONS, examples, _format_pair(typed, sentence), _SCHEMA), _parse, meter)
     except InvalidAnswer as error:
         _log.warning(
-            "the model cannot confirm a wish, so it is stored as an ordinary memory: %s. Pin it yourself if it should"
-            " apply to every answer",
+            "the model cannot confirm a user's instruction, so it is stored as an ordinary memory: %s. "
+            "Pin it yourself if it should apply to every answer",
             error,
         )
         return None

@@ -19,22 +19,25 @@ from mnemolog.service.errors import ProblemDetails
 _DESCRIPTION = f"""\
 Memory for AI agents. Send an API token as `Authorization: Bearer TOKEN`, and bodies as JSON.
 
-To keep a request to one user, put `{USER_PREFIX}` before the path of any route, and send the user's name \
+To limit a request to one user, put `{USER_PREFIX}` before the path of any route, and send the user's name \
 in the header `{USER_HEADER.title()}`, percent-encoded. The request then needs no `user`, \
 and other users' ids get 404.
 
-To guard against a mixed-up token, send the tenant that you expect in the header `{TENANT_HEADER.title()}`, \
+To guard against the wrong token, send the tenant that you expect in the header `{TENANT_HEADER.title()}`, \
 percent-encoded. With another tenant's credential, the request is rejected as invalid. \
 The response names the credential's tenant in the same header.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}
 _PATH_PARAMETER = re.compile(r"{(\w+)}")
-_READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
+_READ = Parameter("Mnemolog-Position", "wait until the write at this log position is visible", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a retry of this write safe for 24 hours", _TEXT, "header")
 _WRITE_RESPONSE_HEADERS = {
     "Mnemolog-Command": {"description": "the id of the command", "schema": _TEXT},
-    "Mnemolog-Position": {"description": "slot/epoch:offset, for reads elsewhere", "schema": _TEXT},
+    "Mnemolog-Position": {
+        "description": ("the write's log position (slot/epoch:offset), which a later read can wait for"),
+        "schema": _TEXT,
+    },
 }
 _STATUS_DESCRIPTIONS = {
     200: "OK",

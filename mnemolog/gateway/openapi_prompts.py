@@ -28,8 +28,10 @@ _PARTS = [
 ]
 _PROMPT_MESSAGE: Schema = {
     "title": "PromptMessage",
-    "description": "A message as model APIs take it. Only the question can have parts, and they come back as they were "
-    "sent. OpenAI's parts are listed here; a question in the form of another API keeps that form.",
+    "description": (
+        "A message in the format of model APIs. Only the question can have parts, and they come back as they were "
+        "sent. OpenAI's parts are listed here; a question in another API's format keeps that format."
+    ),
     "anyOf": [
         _describe_object(role={"const": "system"}, content=_TEXT),
         _describe_object(role={"const": "assistant"}, content=_TEXT),
@@ -49,12 +51,12 @@ _DIALOGUE: Schema = {
         ]
     },
 }
-ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
+ANSWER: Schema = {"description": "a string, a list of parts or streamed chunks, or a model's whole message or response"}
 """The schema names no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
 _HELD_FIELDS: Schema = {
-    "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are understood, too"},
-    "content": {"description": "in place of `text`: a text or a list of parts, as model APIs have it"},
-    "tool_calls": {"description": "the calls of an assistant's message, as OpenAI's protocol has them"},
+    "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are also accepted"},
+    "content": {"description": "an alternative to `text`: a string or a list of content parts"},
+    "tool_calls": {"description": "the tool calls of an assistant message, in OpenAI's format"},
     "tool_call_id": _TEXT,
 }
 

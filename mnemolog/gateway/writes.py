@@ -43,7 +43,9 @@ async def honour_positions(call: Call) -> None:
     matches = [_TOKEN.fullmatch(token) for token in tokens]
     positions = [(int(match[1]), Position(int(match[2]), int(match[3]))) for match in matches if match]
     if len(positions) < len(matches) or len(positions) > MAX_POSITIONS or any(slot >= SLOTS for slot, _ in positions):
-        message = f"must be a position from an earlier response, slot/epoch:offset, at most {MAX_POSITIONS} of them"
+        message = (
+            f"must be a position from an earlier response (slot/epoch:offset); at most {MAX_POSITIONS} are allowed"
+        )
         raise invalid(message, "header", "Mnemolog-Position")
     wait = call.gateway.settings.position_wait
     # All positions share one deadline, so naming more of them does not lengthen the wait.
@@ -57,7 +59,7 @@ async def _wait_for_position(gateway: Gateway, slot: int, position: Position, de
     while not await gateway.services.health.has_reached(position, slot):
         remaining_seconds = deadline - asyncio.get_running_loop().time()
         if remaining_seconds <= 0:
-            detail = f"the views did not reach this position within {wait:g} s; read again later, or without it"
+            detail = f"the views did not reach this position within {wait:g} s; retry later, or omit the position"
             raise Problem(Failure.AWAY, detail)
         await asyncio.sleep(min(backoff, remaining_seconds))
         backoff = min(2 * backoff, _POLL_SECONDS)

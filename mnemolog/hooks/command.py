@@ -33,14 +33,14 @@ _USED_SHARE = 0.8
 def add_hook_options(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hook`, which `mnemolog hooks install` passes on."""
     location = parser.add_mutually_exclusive_group()
-    location.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
+    location.add_argument("--data", metavar="DIR", help="the data folder (default: inside your user data directory)")
     location.add_argument(
-        "--to", metavar="URL", help="the server's URL; its token is in --token-file or MNEMOLOG_TOKEN"
+        "--to", metavar="URL", help="the server's URL; the token is read from --token-file or MNEMOLOG_TOKEN"
     )
     parser.add_argument("--token-file", metavar="FILE", help="a file with the server's token; read on every hook call")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     parser.add_argument("--user", help="the user (default: the token's user; `local` in a data folder)")
-    parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
+    parser.add_argument("--agent", help="the agent that owns the memory (default: one per project)")
     parser.add_argument(
         "--budget",
         type=_parse_count,
@@ -97,7 +97,7 @@ class _Hook(threading.Thread):
             self.output = self.output or self.warn(str(error))
         except Exception as error:  # noqa: BLE001 -- only its type is named, as its text may have the prompt
             self.output = self.output or self.warn(
-                f"a hook has failed with {type(error).__name__}; if this repeats, report it as a bug"
+                f"a hook failed with {type(error).__name__}; if this repeats, report it as a bug"
             )
 
     def warn(self, reason: str) -> dict[str, Any]:
@@ -157,7 +157,7 @@ def run_hook(arguments: Sequence[str]) -> NoReturn:
         hook.join(hook.timeout_seconds)
         output = hook.output
         if output is None:
-            output = hook.warn(f"there was no answer in {hook.timeout_seconds:g} s; the next prompt tries again")
+            output = hook.warn(f"timed out after {hook.timeout_seconds:g} s; will retry at the next prompt")
         sys.stdout.write(f"{json.dumps(output)}\n")
         sys.stdout.flush()
     finally:

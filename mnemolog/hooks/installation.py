@@ -67,7 +67,7 @@ CODING_AGENTS = {
         "settings.local.json",
         "CLAUDE_CONFIG_DIR",
         names_shell=True,
-        next_step="Start Claude Code again.",
+        next_step="Restart Claude Code.",
     ),
     "codex": CodingAgent(
         ".codex",

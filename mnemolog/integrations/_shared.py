@@ -38,7 +38,7 @@ class NotJson(Invalid, TypeError):
     """A value that JSON does not support. The frameworks' own stores raise TypeError."""
 
     def __init__(self, cause: object) -> None:
-        super().__init__(f"only values that JSON can represent can be stored: {cause}")
+        super().__init__(f"only JSON-serializable values can be stored: {cause}")
 
 
 def open_memory(

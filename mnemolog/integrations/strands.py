@@ -110,7 +110,7 @@ class MnemologMemoryStore(MemoryStore):
         pin_count = len(pins) + sum(item.pinned for item in shared)
         if pin_count >= limit and not self._has_warned_of_pins:
             self._has_warned_of_pins = True
-            message = "%d memories are pinned, but Strands asks for %d; a prompt has room for only `max_entries`"
+            message = "%d memories are pinned, but Strands requests only %d; raise `max_entries` to include them all"
             _log.warning(message, pin_count, limit)
 
         pinned = [*map(_to_memory_entry, pins), *(_shared_to_entry(item) for item in shared if item.pinned)]

@@ -67,10 +67,10 @@ class Metrics:
             registry=registry,
         )
         self.replayed = Gauge(
-            "mnemolog_replay_offset", "Next fact of a partition's replay.", ["partition"], registry=registry
+            "mnemolog_replay_offset", "Current offset of a partition's replay.", ["partition"], registry=registry
         )
         self.replay_end = Gauge(
-            "mnemolog_replay_end_offset", "Where a partition's replay ends.", ["partition"], registry=registry
+            "mnemolog_replay_end_offset", "End offset of a partition's replay.", ["partition"], registry=registry
         )
 
         # ---- projecting and indexing
@@ -83,13 +83,11 @@ class Metrics:
         )
         self.store_used = Gauge(
             "mnemolog_store_used_ratio",
-            "How full the state store is, by resource: Redis' memory, or half of Kvrocks' disk. Gateways show it.",
+            "How full the state store is, by resource: Redis' memory, or half of Kvrocks' disk. Reported by gateways.",
             ["resource"],
             registry=registry,
         )
-        self.unembedded = Counter(
-            "mnemolog_unembedded", "Texts that the model failed on: no search finds them.", registry=registry
-        )
+        self.unembedded = Counter("mnemolog_unembedded", "Texts that the model failed to embed.", registry=registry)
 
         # ---- the HTTP interface
         self.requests = Counter(
@@ -109,7 +107,7 @@ class Metrics:
         self.under_way = Gauge("mnemolog_http_requests_under_way", "HTTP requests in flight.", registry=registry)
         self.searches = Histogram(
             "mnemolog_search_seconds",
-            "Time to search, waiting for the scope included, by result: found, refused.",
+            "Search duration, including the wait for indexing, by result: found, refused.",
             ["result"],
             buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
@@ -146,7 +144,7 @@ class Metrics:
         # ---- retention
         self.retention_runs = Counter(
             "mnemolog_retention_runs",
-            "Retention runs, by what (timers, sweep) and result (done, failed).",
+            "Retention runs, by `what` (timers, sweep) and `result` (done, failed).",
             ["what", "result"],
             registry=registry,
         )

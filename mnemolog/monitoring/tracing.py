@@ -147,8 +147,8 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
         exporter = _create_exporter(exporter_name or "otlp", environment)
     except ImportError as error:
         message = (
-            f"the OTEL_* variables enable tracing, which requires the extra `tracing`: {error}; install that extra, or"
-            " unset them"
+            f"the OTEL_* variables enable tracing, which requires the `tracing` extra: {error}; install that extra, "
+            "or unset them"
         )
         raise BadConfiguration(message) from error
     service = {} if environment.get("OTEL_SERVICE_NAME") else {SERVICE_NAME: f"{_NAME}-{role}"}

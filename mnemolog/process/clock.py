@@ -55,8 +55,8 @@ class SteadyClock:
         if not self._reported_at or uptime - self._reported_at > _REPORT_INTERVAL_MICROSECONDS:
             self._reported_at = uptime
             _log.error(
-                "the machine's clock has jumped from %s to %s, which is ignored: correct it, or restart the server"
-                " if the new time is correct",
+                "the machine's clock has jumped from %s to %s; ignoring the jump. Correct the clock, "
+                "or restart the server if the new time is correct",
                 to_text(expected),
                 to_text(wall_time),
             )

@@ -32,4 +32,4 @@ def skip_if_disk_full() -> Iterator[None]:
     try:
         yield
     except DISK_ERRORS as error:
-        _log.warning("the data folder cannot be written: %s; the next start completes the work", error)
+        _log.warning("the data folder cannot be written: %s; pending work will resume at the next start", error)

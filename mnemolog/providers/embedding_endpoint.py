@@ -207,7 +207,7 @@ class EndpointEmbedder:
             yield from self._embed_windows(halves, call)
             call.vectors[window] = _average_vectors(halves, call)
         elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
-            message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
+            message = f"the embeddings endpoint rejected this text: {outcome.find_usual()[1]}"
             if not call.is_query:
                 raise TextRefused(message)
             _log.warning("falling back to keyword search, because %s", message)
@@ -261,7 +261,7 @@ class EndpointEmbedder:
     def _wait_out_limit(self, call: _Call) -> _Paused[None]:
         while (seconds := self._limited_until - time.monotonic()) > 0:
             if seconds > call.retry_budget_seconds:
-                message = "the embeddings endpoint's rate limit is reached; try again later"
+                message = "the embeddings endpoint's rate limit was reached; try again later"
                 raise Unready(message)
             time.sleep(min(seconds, _STEP_SECONDS))
             call.retry_budget_seconds -= min(seconds, _STEP_SECONDS)
@@ -269,7 +269,7 @@ class EndpointEmbedder:
 
     def _report_outage(self, reason: str) -> Unready:
         """Open the circuit breaker, with exponential backoff, and return the error to raise."""
-        self._outage = f"the embeddings endpoint does not work: {reason}"
+        self._outage = f"the embeddings endpoint failed: {reason}"
         self._backoff_seconds = min(2 * self._backoff_seconds or 0.25, _MAX_BACKOFF_SECONDS)
         self._circuit_open_until = time.monotonic() + self._backoff_seconds
         return Unready(self._outage)

@@ -29,7 +29,7 @@ _log = logging.getLogger("mnemolog.runtime.search.model")
 _POLL_SECONDS = 0.01
 _FIRST_BACKOFF_SECONDS = 0.5
 _MAX_BACKOFF_SECONDS = 8.0
-_PUBLIC_FAILURE = f"{NOT_LOADED}; the server's log says why"
+_PUBLIC_FAILURE = f"{NOT_LOADED}; see the server's log for details"
 """The message for clients. The reason is only logged, because it may name files of the server."""
 
 
@@ -160,7 +160,7 @@ def _export(model: str, models: Path) -> None:
     if reason is None:
         if find_spec("sentence_transformers") is None:
             raise ModuleNotFoundError(name="sentence_transformers")
-        _log.info("exporting the embedding model %s, once on this machine; searches wait until it is done", model)
+        _log.info("exporting the embedding model %s (first use only); searches wait until it is done", model)
         command = [sys.executable, "-m", "mnemolog.runtime.cli", "models", "export", "--attached"]
         with subprocess.Popen(  # noqa: S603 -- our own command
             [*command, "--model", model, "--models", str(models)],
@@ -229,7 +229,7 @@ class LazyIndex:
             self.failed = f"{NOT_LOADED}: {missing or error}"
             is_expected = missing is not None or isinstance(error, MnemologError)
             _log.error(
-                "search is not available: %s; fix that, then start the program again",
+                "search is not available: %s; fix the cause, then restart the program",
                 missing or error,
                 exc_info=None if is_expected else error,
             )
@@ -380,8 +380,7 @@ class LazyIndex:
                 await vectors.close()
             except Exception as error:  # noqa: BLE001 -- the next `open` checks what was written
                 _log.warning(
-                    "the vector index has not written everything to disk: %s; the next start checks it, and fills in"
-                    " what is missing",
+                    "could not flush the vector index to disk: %s; missing vectors will be restored at the next start",
                     error,
                 )
 

@@ -147,7 +147,7 @@ class ModelEndpoint:
         except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
             raise NoReply(explain_unreachable(error), reached=False) from None
         except (TimeoutError, httpx2.TimeoutException):
-            reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
+            reason = f"it did not respond within {self._wait:g} s ({self._wait_setting})"
             raise NoReply(reason, reached=True, timed_out=True) from None
         except (httpx2.HTTPError, ValueError) as error:  # `http_client.check_size` raises the ValueError.
             reason = (
@@ -183,7 +183,7 @@ def _find_error(body: Any) -> Json | None:
         case {"error": dict(error)} | [{"error": dict(error)}] | {"choices": [{"error": dict(error)}, *_]}:
             return error
         case {"choices": [{"finish_reason": reason}, *_]} if finish_reasons.is_failure(reason):
-            return {"message": "the provider has failed"}
+            return {"message": "the provider returned an error"}
         case {"choices": [{"finish_reason": reason}, *_]} if finish_reasons.is_refusal(reason):
             return {"code": HTTPStatus.FORBIDDEN.value, "type": "content_filter"}
         case _:
@@ -200,7 +200,7 @@ def explain_unreachable(error: BaseException) -> str:
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return f"its certificate is not trusted ({cause.verify_message}); SSL_CERT_FILE can name its authority"
+            return f"its certificate is not trusted ({cause.verify_message}); set SSL_CERT_FILE to its CA certificate"
         cause = cause.__cause__ or cause.__context__
     return f"it cannot be reached ({type(error).__name__})"
 

@@ -115,8 +115,8 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey
             key = jwt.PyJWK.from_dict({name: value for name, value in jwk.items() if name != "d"})
         except (jwt.PyJWTError, ValueError, TypeError) as error:
             _log.warning(
-                "a key of the issuer cannot be used: %s; tokens that it signs are rejected, so check the issuer's key"
-                " set",
+                "one of the issuer's keys cannot be used: %s; tokens signed with it are rejected, "
+                "so check the issuer's key set",
                 type(error).__name__,
             )
             continue

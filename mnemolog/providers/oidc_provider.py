@@ -140,7 +140,7 @@ async def fetch_json(
                 raise OSError(message)
             document = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
     except TimeoutError:
-        message = f"{url}: the issuer's response is too long or too slow"
+        message = f"{url}: the issuer's response is too large or timed out"
         raise TimeoutError(message) from None
     except httpx2.HTTPError as error:
         message = f"{url}: {error!r}"

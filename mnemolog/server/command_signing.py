@@ -28,8 +28,8 @@ _SEED_BYTES = 32
 _HOUR = 3_600 * SECOND
 _MAX_CACHED_GRANTS = 4_096
 NO_AUTHORITY = (
-    "MNEMOLOG_AUTHORITY_KEY is not set, and without it nothing can be granted or signed here; "
-    "`mnemolog keys authority` creates one; add its public key to MNEMOLOG_AUTHORITIES"
+    "MNEMOLOG_AUTHORITY_KEY is not set, so this process cannot sign commands or issue grants; "
+    "create a key with `mnemolog keys authority`, and add its public key to MNEMOLOG_AUTHORITIES"
 )
 
 
@@ -55,7 +55,7 @@ class Signatory:
     def ready(self) -> None:
         """Raise BadConfiguration if commands must be signed and this process has no authority key."""
         if self._rules.signers and self._authority is None:
-            message = f"MNEMOLOG_SIGNED_TENANTS requires signed commands, also from this process: {NO_AUTHORITY}"
+            message = f"MNEMOLOG_SIGNED_TENANTS requires signed commands, including this process's: {NO_AUTHORITY}"
             raise BadConfiguration(message)
 
     @property

@@ -85,7 +85,7 @@ class ErasureReceipts:
         try:
             key = self._key()
         except BadConfiguration as error:
-            _log.error("no receipt can be signed: %s", error)
+            _log.error("cannot sign receipts: %s", error)
             raise Unavailable from None
 
         start_time = now()

@@ -32,8 +32,10 @@ from mnemolog.service.errors import Failure, ServiceError, not_found_error
 from mnemolog.service.sharing import Sharing
 from mnemolog.service.teaching import Teaching
 
-_RESERVED_NAME = "programs store memory spaces or sessions under names like this user's; give the user another name"
-_FOR_OPERATORS = "a credential or a call for one user cannot do this; use a credential that is not restricted to a user"
+_RESERVED_NAME = (
+    "this user's name conflicts with the names that programs use for memory spaces or sessions; choose another name"
+)
+_FOR_OPERATORS = "this is not allowed when acting for one user; use a credential that is not restricted to a user"
 
 _Changes = Mapping[int, Mapping[str, Any]]
 """The fields to replace in the models of a command, by each model's identity."""

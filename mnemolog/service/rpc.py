@@ -18,7 +18,7 @@ from mnemolog.service.services import Services
 
 logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
 _AWAY = "a store or worker is unreachable, rebuilding or lagging; try again shortly"
-_EDITED = "some of this data was edited in the database directly, and is not shown; /health/ready says what to do"
+_EDITED = "some of this data was edited in the database directly, and is not shown; see /health/ready for what to do"
 
 
 class RpcReply(NamedTuple):
@@ -33,7 +33,9 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
     """Run a use case by name, with a JSON object of arguments. Errors are returned as replies, not raised."""
     ctx.request_bytes = len(arguments)
     if len(arguments) > COMMAND_LIMIT:
-        error = ServiceError(Reason.TOO_LARGE, f"the call is longer than {COMMAND_LIMIT} bytes; send less at once")
+        error = ServiceError(
+            Reason.TOO_LARGE, f"the call is longer than {COMMAND_LIMIT} bytes; split it into smaller calls"
+        )
     else:
         try:
             fields = parse_json_object(arguments)
@@ -56,10 +58,10 @@ def explain_error(error: Exception, operation: str, command_id: str | None = Non
             "%s in %s:\n%s", type(error).__name__, operation, "".join(traceback.format_tb(error.__traceback__))
         )
         return ServiceError(Failure.BROKEN, "an internal error occurred; the server's log has the details")
-    logger.warning("%s cannot be answered now: %s", operation, error)
+    logger.warning("cannot serve %s at the moment: %s", operation, error)
     if command_id is None and isinstance(error, Damaged):
         return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # too long for clients to wait and retry
     if command_id is None:
         return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
-    detail = f"command {command_id} was accepted, but cannot be read yet; do not retry it, read again shortly"
+    detail = f"command {command_id} was accepted, but cannot be read yet; do not retry it; read again shortly"
     return ServiceError(Failure.LATE, detail)

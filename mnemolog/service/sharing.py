@@ -16,7 +16,8 @@ from mnemolog.service.context import Principal
 from mnemolog.service.errors import invalid_argument
 
 NO_CONVERSATIONS = (
-    f"{SHARED} has only memories, so that no conversation can affect all users; name the user who is speaking"
+    f"{SHARED} can hold only memories, because a conversation there would affect all users; "
+    "specify the user who is speaking"
 )
 _log = logging.getLogger("mnemolog.service.sharing")
 _T = TypeVar("_T")

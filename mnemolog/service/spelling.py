@@ -42,4 +42,4 @@ def describe_unknown(noun: str, name: str, known_names: Sequence[str]) -> str:
     """Return the message for a field or parameter that does not exist."""
     suggestion = guess_name(name, known_names)
     hint = f" (did you mean `{suggestion}`?)" if suggestion else ""
-    return f"there is no such {noun}; there are {', '.join(known_names) or 'none'}{hint}"
+    return f"there is no such {noun}; valid names: {', '.join(known_names) or 'none'}{hint}"

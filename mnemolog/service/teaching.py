@@ -24,7 +24,7 @@ from mnemolog.service.errors import Failure, ServiceError, not_found_error
 
 _log = logging.getLogger("mnemolog.service.teaching")
 _TEACHES_ANOTHER = (
-    f"a session with {EXTRACTION} adds memories for its participant, and this credential or call is for another "
+    f"a session with {EXTRACTION} adds memories for its participant, but this credential or call is for another "
     "user; name that user as the participant, leave out the strategy, or use a program's credential"
 )
 _SessionWrite = (
@@ -58,7 +58,7 @@ class Teaching:
                 raise ServiceError(Failure.FORBIDDEN, _TEACHES_ANOTHER)
             self._warned.add(token)
             _log.warning(
-                "%s of the tenant %s is for one user, but has a session that adds memories for another user; "
+                "%s in tenant %s is restricted to one user, but has a session that adds memories for another user; "
                 "if end users hold such tokens, set MNEMOLOG_CONFINE_TOKENS=true, "
                 "and give programs tokens without --user",
                 principal.actor,

@@ -124,8 +124,8 @@ def sign_for_msk(settings: Settings) -> tuple[str, float]:
         token, expires_at_ms = MSKAuthTokenProvider.generate_auth_token(settings.kafka_aws_region)
     except Exception as error:  # noqa: BLE001 -- without credentials, the signer fails with an AttributeError
         message = (
-            f"no AWS credentials could sign it ({type(error).__name__}); give this process AWS credentials, such as a"
-            " role or AWS_PROFILE"
+            f"cannot sign it with AWS credentials ({type(error).__name__}); give this process AWS credentials, "
+            "such as a role or AWS_PROFILE"
         )
         raise Unavailable(message) from None
     # The signer gives the time of expiry, in milliseconds since the epoch.

@@ -88,8 +88,9 @@ def download(model: BuiltinModel, *, force: bool) -> None:
         if pause is not None:
             time.sleep(pause)
     message = (
-        f"{model.repository} could not be downloaded from the Hugging Face hub ({reasons[0]}). Try again later, or run"
-        " `mnemolog models get --models DIR` on a machine that reaches it, copy DIR here and name it in MNEMOLOG_MODELS"
+        f"{model.repository} could not be downloaded from the Hugging Face hub ({reasons[0]}). Try again later, "
+        "or run `mnemolog models get --models DIR` on a machine with access, "
+        "copy DIR here and point MNEMOLOG_MODELS to it"
     )
     raise Unavailable(message)
 

@@ -116,7 +116,7 @@ def _list_input_names(torch_model: Any) -> list[str]:
         message = f"it runs on {torch_model.device}, and ONNX Runtime on the CPU would not be faster"
         raise UnexportableError(message)
     if "message" in getattr(first, "modality_config", {}):
-        message = "it wraps texts into a chat template"
+        message = "it wraps texts in a chat template"
         raise UnexportableError(message)
     if any(getattr(module, "include_prompt", True) is False for module in torch_model):
         message = "it excludes its prompt from pooling"

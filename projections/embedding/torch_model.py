@@ -77,7 +77,7 @@ class SentenceTransformerEmbedder:
         if self._model.prompts.get("query") != self._model.prompts.get("document"):
             _log.warning(
                 "the embedding model %s expects different prefixes for queries and texts, "
-                "but gets the same for both, which lowers recall; docs/guide/models.md says which models fit",
+                "but gets the same for both, which lowers recall; see docs/guide/models.md for suitable models",
                 model,
             )
 

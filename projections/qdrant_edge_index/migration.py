@@ -117,7 +117,7 @@ def drop_forgotten(folder: Path) -> None:
         try:
             if time.time() - (ready if ready.exists() else pending).stat().st_mtime > _PENDING_TTL_SECONDS:
                 drop(pending)
-                _log.info("deleted the vector index in %s, which no server has taken over", pending)
+                _log.info("deleted the unused vector index in %s, because no server switched to it", pending)
         except (OSError, Unavailable) as error:
             _log.warning(
                 "an unused vector index could not be deleted: %s; `mnemolog vectors migrate --drop` deletes it", error

@@ -95,12 +95,12 @@ def translate_errors() -> Iterator[None]:
         if error.status_code == HTTPStatus.NOT_FOUND:
             raise CollectionMissing(_describe_missing(detail)) from error
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-            message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with write access: {detail}"
+            message = f"Qdrant rejected the API key; MNEMOLOG_QDRANT_KEY must be a key with write access: {detail}"
             raise Unavailable(message) from error
         message = f"Qdrant returned {error.status_code}: {detail}"
         raise Unavailable(message) from error
     except ResponseHandlingException as error:
-        message = f"Qdrant does not answer: {str(error.source) or type(error.source).__name__}"
+        message = f"Qdrant is not responding: {str(error.source) or type(error.source).__name__}"
         raise Unavailable(message) from error
     except QdrantException as error:
         message = f"Qdrant returned an error: {error}"
@@ -136,7 +136,7 @@ async def upsert(client: AsyncQdrantClient, collection: Collection, writes: Sequ
         except UnexpectedResponse as error:
             if not _is_full(error):
                 raise
-            message = f"Qdrant accepts no new points, so only erasures continue: {_read_detail(error)}"
+            message = f"Qdrant is rejecting new points, so only erasures continue: {_read_detail(error)}"
             raise IndexFull(message) from error
 
     for result in results:
@@ -173,9 +173,10 @@ async def explain_single_copy(client: AsyncQdrantClient, collection: Collection)
     if nodes <= 1 or copies > 1:
         return ""
     return (
-        f"Qdrant has {nodes} nodes, but only a single copy of each shard of {collection.name}, so one dead node stops"
-        " search by meaning and the erasure of vectors. Restart the workers with MNEMOLOG_QDRANT_REPLICAS=2 or more,"
-        " then delete the collection; they fill it again"
+        f"Qdrant has {nodes} nodes, but only a single copy of each shard of {collection.name}, "
+        "so one dead node stops search by meaning and the erasure of vectors. "
+        "Restart the workers with MNEMOLOG_QDRANT_REPLICAS=2 or more, then delete the collection; "
+        "they will rebuild it"
     )
 
 

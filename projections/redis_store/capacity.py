@@ -32,8 +32,8 @@ _WAIT_SECONDS = 1.0
 _DISCOVERY_SECONDS = 60.0
 _LIMIT_NAMES = {"memory": "its memory", "disk": "the half of its disk that leaves room for an erasure's compaction"}
 _NO_LIMIT = (
-    "the state store does not report its limit, so no alert warns before it is full, and erasures then fail with all"
-    " other writes: set maxmemory, or watch the store by other means (docs/kafka/scaling.md)"
+    "the state store does not report its limit, so mnemolog cannot warn before it is full, "
+    "when all writes and erasures would fail; set maxmemory, or monitor the store yourself (docs/kafka/scaling.md)"
 )
 _STALLED = (
     "the state store is full: it has refused a projector's batch, so the views are stalled, and erasures and"
@@ -101,7 +101,7 @@ class StoreCapacity:
             return ""
         return (
             f"the state store is full ({self._usage.ratio:.0%} of {_LIMIT_NAMES[self._usage.resource]} is used): "
-            "nothing is added until data is erased or the store is enlarged; reads, "
+            "nothing can be added until data is erased or the store is enlarged; reads, "
             "erasures and revocations still work"
         )
 

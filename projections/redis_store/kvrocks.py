@@ -51,7 +51,9 @@ async def require_safe_settings(link: Link) -> None:
         raise Unavailable(message)
 
     if link.database:
-        message = "Kvrocks has only one database, which deployments would share by accident: end MNEMOLOG_REDIS with /0"
+        message = (
+            "Kvrocks has only one database, which deployments would share by accident: MNEMOLOG_REDIS must end with /0"
+        )
         raise Unavailable(message)
 
     settings = await _read_settings(link, *REQUIRED_SETTINGS)
@@ -91,10 +93,8 @@ async def compact(link: Link, app: str, since: int, on_progress: Callable[[], Aw
 
 async def _explain_failure(link: Link) -> str:
     if (usage := parse_disk_usage(await link.read_info("keyspace", "rocksdb"))).used > usage.limit > 0:
-        return (
-            "the compaction has failed, because Kvrocks' disk has no room for a copy of its files: enlarge the volume"
-        )
-    return "the compaction has failed; Kvrocks' log says why"
+        return "the compaction failed because Kvrocks' disk has no room for a copy of its files: enlarge the volume"
+    return "the compaction failed; see the Kvrocks log"
 
 
 async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
@@ -126,8 +126,8 @@ async def _read_settings(link: Link, *names: str) -> dict[str, str]:
         replies = await link.ask(*(("CONFIG", "GET", name) for name in names))
     except ResponseError as error:
         message = (
-            f"Kvrocks does not show its settings ({error}): allow CONFIG, and log in with the password of requirepass,"
-            " not with the token of a namespace"
+            f"cannot read Kvrocks' settings ({error}): allow CONFIG, "
+            "and log in with the requirepass password instead of a namespace token"
         )
         raise Unavailable(message) from None
     return {name: reply[1].decode() for name, reply in zip(names, replies, strict=True) if reply}

@@ -116,7 +116,7 @@ def stem_of(index: str) -> str:
 def pack_member(score: int, key: str, stem: str) -> bytes:
     """Return a member of an index. Raises ValueError if the score exceeds 64 bits."""
     if not -_ZERO <= score < _ZERO:
-        message = f"a score must fit in 64 bits, {score} does not"
+        message = f"score {score} does not fit in 64 bits"
         raise ValueError(message)
     uuid_match = key.startswith(stem) and _UUID.fullmatch(key, len(stem))
     packed = _BINARY + bytes.fromhex(uuid_match[0].replace("-", "")) if uuid_match else key.encode()

@@ -152,7 +152,7 @@ def _get_offset(checkpoint: Checkpoint | None) -> int:
 def live_key(app: str, release: int = VERSION) -> str:
     """Return the key that names the live version. Raises ValueError if the name is not allowed in keys."""
     if not re.fullmatch(r"[A-Za-z0-9._-]+", app):
-        message = f"a deployment's name may have only letters, digits, '.', '-' and '_', not {app!r}"
+        message = f"a deployment's name may contain only letters, digits, '.', '-' and '_', not {app!r}"
         raise ValueError(message)
     return f"{name_release(app, release)}:live"
 

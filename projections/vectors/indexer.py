@@ -290,7 +290,7 @@ class Indexer:
         if not await belongs_to_log(self._log, self._partition, stored):
             _log.error(
                 "partition %d: the index contains facts up to offset %d that the log no longer has; "
-                "it is rebuilt from the log",
+                "rebuilding it from the log",
                 self._partition,
                 stored.offset,
             )

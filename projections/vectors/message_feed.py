@@ -283,7 +283,7 @@ class MessageFeed:
                 return await attempt()
             except Unavailable as error:
                 if last_error != str(error):
-                    _log.warning("partition %d: embedding messages is delayed: %s; retrying", self._partition, error)
+                    _log.warning("partition %d: cannot embed messages: %s; retrying", self._partition, error)
                 last_error = str(error)
 
             # The index may have been lost in the outage, so the next step reads its checkpoint.

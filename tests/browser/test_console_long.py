@@ -177,7 +177,7 @@ def test_an_unavailable_server_and_an_ended_session_are_reported_and_input_is_ke
     ending = "{ method: 'DELETE', headers: { 'X-Console': '1' } }"
     opened.eval(f"fetch('/console/api/session', {ending}).then(() => 1)")
     opened.click("Erase 1 record", "button")
-    opened.see("nobody is signed in")
+    opened.see("you are not signed in")
     opened.click("Close", "dialog button")
     again = tab(browser, small, "person/ann", "Ann likes tea.")
     small.killed()

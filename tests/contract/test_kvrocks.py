@@ -211,7 +211,7 @@ def test_a_cluster_a_numbered_database_and_a_namespace_are_refused(start):
         views.run(read(views.server.url.removesuffix("0") + "3"))
     setup = ("CONFIG", "SET", "requirepass", "made-up"), ("NAMESPACE", "ADD", "ours", "token")
     views.run(views.corner.wire().ask(*setup))
-    with pytest.raises(Unavailable, match="not with the token of a namespace"):
+    with pytest.raises(Unavailable, match="instead of a namespace token"):
         views.run(read(views.server.url.replace("//", "//:token@")))
 
 

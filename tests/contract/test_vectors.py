@@ -489,7 +489,7 @@ def test_a_damaged_folder_starts_empty_with_a_warning(
     damage(tmp_path)
     with caplog.at_level(logging.WARNING):
         second = reopened(tmp_path)
-    assert "starts empty" in caplog.text
+    assert "; rebuilding it from the log" in caplog.text
     assert asyncio.run(second.checkpoint(0)) is None
     assert asyncio.run(second.count()) == 0
     apply(second, [point(1)], checkpoint=2)

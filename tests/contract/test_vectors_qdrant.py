@@ -254,7 +254,7 @@ async def test_an_unreachable_server_raises_unavailable() -> None:
         away.search(SCOPE, vector(1), 1),
         away.count(),
     ):
-        with pytest.raises(Unavailable, match="does not answer"):
+        with pytest.raises(Unavailable, match="is not responding"):
             await request
     await away.close()
 

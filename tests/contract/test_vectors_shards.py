@@ -175,7 +175,7 @@ def test_guarantee_7_a_full_qdrant_still_erases_and_catches_up_later(tell):
         await site.say("waits, too")
 
         async with site.run_worker() as condition:
-            await until_async(lambda: "accepts no new points" in condition.trouble and site.backlog == 1)
+            await until_async(lambda: "is rejecting new points" in condition.trouble and site.backlog == 1)
             for invoker, left in (("eve", 4), ("bob", 0)):
                 await erase_texts(site, invoker)
                 await until_async(partial(site.has_points, left))

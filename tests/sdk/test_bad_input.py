@@ -215,7 +215,7 @@ def _allowed(target: Target, schema: dict[str, Any]) -> set[str]:
         return set().union(*(_allowed(target, one) for one in schema["anyOf"]))
     if schema == ANSWER:  # It names no type, so that any SDK's reply fits the generated types.
         return set(VALUES)
-    if schema == {"description": "as the model wrote them: a JSON text or an object"}:
+    if schema == {"description": "the tool call's arguments, as a JSON string or object"}:
         return set(VALUES)  # A model's malformed arguments get a result that it can read.
     kinds = schema.get("type", "string" if "enum" in schema else None)
     assert kinds is not None, schema

@@ -210,7 +210,7 @@ def test_leaving_out_a_message_erases_no_memory_that_the_plan_has_not_listed(mem
     learn("I have mild gout.")
     learn("I have mild gout and asthma.")
     plan = memory.plan_erasure(user="ann", containing="asthma")
-    with pytest.raises(Invalid, match="which has replaced it"):
+    with pytest.raises(Invalid, match="which replaced it"):
         plan.apply(leave_out=[item for item in plan.items if item.kind == "message"])
     assert (memory.count(user="ann"), len(memory.list(user="ann", retired=True))) == (1, 1)
 
@@ -254,9 +254,9 @@ def test_the_cli_prints_warnings_first_and_accepts_choices(learning_server, memo
     arguments = [command, *what, "--user", "ann", "--to", learning_server.url, "--token", token]
     assert main(arguments) == 0
     preview = capsys.readouterr().out
-    assert preview.startswith("Warning: 22 of 24 answers count as echoes")
+    assert preview.startswith("Warning: 22 of 24 answers appear to repeat this content")
     assert "Talk to Brenner.  [shares: Brenner]" in preview
-    assert f"Possible echoes, which stay: 1\n  possible    {close.id}" in preview
+    assert f"Possible echoes (kept): 1\n  possible    {close.id}" in preview
     assert command == "forget" or "Other answers that were given any of it: 1" in preview
     assert main([*arguments, "--leave-out", spared.id, "--include", close.id, "--apply", "--json"]) == 0
     assert command == "undo" or "Brenner" not in capsys.readouterr().out
@@ -526,5 +526,5 @@ def test_the_cli_warns_of_an_unused_option(learning_server, token, tmp_path):
         return subprocess.run(command, capture_output=True, text=True, check=True, env=environment).stderr
 
     folder = ["--data", str(tmp_path / "memory"), "--token", token]
-    assert "--data is not used" in list_warnings("--to", learning_server.url, *folder)
+    assert "--data is ignored" in list_warnings("--to", learning_server.url, *folder)
     assert "token: not used for a folder" in list_warnings(*folder)

@@ -58,7 +58,7 @@ def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, lang
 def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_model):
     talk = memory.conversation("chat", user="ann")
     talk.add("user", "I see the dentist tomorrow.", created="2026-06-10T08:00+09:00")
-    with pytest.raises(Invalid, match="no time zone named 'Seoul'"):
+    with pytest.raises(Invalid, match="unknown time zone 'Seoul'"):
         talk.learn(timezone="Seoul")
     talk.learn(timezone="Asia/Seoul")
     assert "2026-06-10 Wednesday" in language_model.questions[0]

@@ -146,7 +146,7 @@ def test_an_import_forges_nothing_beyond_the_rights_of_its_caller(open_place):
         bob.import_person(export)
 
     (problem,) = bob.import_person(export | {"messages": []}, user="bob").problems
-    assert "hold is not placed" in problem
+    assert "hold was not placed" in problem
     assert "`admin`" in problem
     (copy,) = bob.list()
     assert bob.origin(copy.id).sources == []

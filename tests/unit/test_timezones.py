@@ -24,7 +24,7 @@ def test_a_zone_knows_its_summer_time():
     ["", "Seoul", "Asia", "Asia/", "+09:00", "../UTC", "/UTC", "zone.tab", "__init__/x", "a\0b", "\ud800", "a/" * 999],
 )
 def test_any_other_text_is_refused_with_an_example(name):
-    with pytest.raises(ValueError, match=r"^there is no time zone named .{2,80}; use an IANA name such as"):
+    with pytest.raises(ValueError, match=r"^unknown time zone .{2,80}; use an IANA name such as"):
         parse_timezone(name)
 
 

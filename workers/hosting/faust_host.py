@@ -113,7 +113,7 @@ class _HostedService(Service):
             raise
         except Exception:
             _log.exception(
-                "%s failed, so the process exits; fix the cause in the traceback, then start it again",
+                "%s failed, so the process is exiting; fix the error in the traceback, then restart it",
                 type(self._hosted).__name__,
             )
             self._watchdog.begin()

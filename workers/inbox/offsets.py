@@ -68,9 +68,8 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
             _log.warning(
-                "%s does not exist, or this user may not see it. If events were ever published to it, erasures"
-                " cannot finish; run"
-                " `mnemolog topics create`, or check the ACLs",
+                "topic %s does not exist, or this client may not see it. If events were ever published to it, "
+                "erasures cannot finish; run `mnemolog topics create`, or check the ACLs",
                 cluster.topic(INBOX),
             )
             return None
@@ -94,7 +93,7 @@ async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
     """Wait until the inbox's current records are forwarded or rejected. Raises Unavailable after `seconds`."""
     if waiting := await find_unforwarded(cluster, seconds):
         message = (
-            f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(waiting)}; "
+            f"{cluster.topic(INBOX)} has records that have not been forwarded yet, in partitions {sorted(waiting)}; "
             "is `mnemolog worker router` running?"
         )
         raise Unavailable(message)
@@ -124,7 +123,7 @@ async def _open_admin(cluster: Cluster) -> AsyncIterator[AIOKafkaAdminClient]:
         await admin.start()
         yield admin
     except KafkaError as error:
-        message = f"Kafka did not report how far {cluster.topic(INBOX)} is forwarded: {error!r}"
+        message = f"cannot get the routers' committed offsets for {cluster.topic(INBOX)}: {error!r}"
         raise Unavailable(message) from error
     finally:
         await close_quietly(admin.close)

@@ -32,8 +32,8 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
             ends |= {tp: first.offset for tp, first in later.items() if first is not None}
     except KafkaError as error:
         message = (
-            f"{cluster.topic(topic)} did not return its offsets: {error!r}; check the brokers, and run `mnemolog"
-            " topics check`"
+            f"cannot get the offsets of {cluster.topic(topic)}: {error!r}; check the brokers, "
+            "and run `mnemolog topics check`"
         )
         raise Unavailable(message) from error
     finally:
@@ -64,7 +64,7 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
         except KafkaError as error:
             message = (
                 f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}; check the brokers, "
-                "and that this user has the Delete permission on that topic"
+                "and that the Kafka user has the Delete permission on that topic"
             )
             raise Unavailable(message) from error
         finally:

@@ -42,8 +42,8 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
                 yield records
     except KafkaError as error:
         message = (
-            f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}; check the brokers, and that this"
-            " user may read that topic"
+            f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}; check the brokers, "
+            "and that the Kafka user may read that topic"
         )
         raise Unavailable(message) from error
     finally:

@@ -14,7 +14,7 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.given_packing import unpack_given
 
-REMEDY = "save what the data folder still has with `mnemolog repair`, or restore it from a backup"
+REMEDY = "recover the data folder with `mnemolog repair`, or restore it from a backup"
 """The advice in every error about a damaged folder."""
 _PACKED = b"\x01"
 _WINDOW = -11

@@ -26,7 +26,7 @@ _SAVE_EVERY = 5_000
 
 async def complete_state(log: Log, partition: int, state: State) -> None:
     """Add what a migrated state lacks. It is idempotent, and `INCOMPLETE` goes last, so it may be interrupted."""
-    _log.info("partition %d: migrating the snapshot, which reads its withdrawals and memories", partition)
+    _log.info("partition %d: migrating the snapshot to the current format", partition)
     offset = 0
     while offset < state.offset and (records := await log.facts(partition, offset, _PAGE_FACTS)):
         for record in records:

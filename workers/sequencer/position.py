@@ -56,7 +56,7 @@ class CommandIntake:
 def lost_commands(first: int, following: int) -> Corrupt:
     """Return the error for a log that starts at `first` while commands from `following` on are undecided."""
     return Corrupt(
-        f"the command log starts at offset {first}, but everything from {following} on is undecided: "
+        f"the command log starts at offset {first}, but the next command to process is at {following}: "
         "unread commands have been deleted; to continue without them, "
         "start the sequencers once with MNEMOLOG_ACCEPT_LOST_COMMANDS=true"
     )

@@ -108,9 +108,7 @@ class Standby:
         page = await self._log.facts(self._partition, self._last_record.offset, limit)
         if page and page[0] == self._last_record:
             return page
-        _log.warning(
-            "partition %d: a record that the standby had read is gone, so all facts are replayed", self._partition
-        )
+        _log.warning("partition %d: a record that the standby had read is gone; replaying all facts", self._partition)
         self._open().clear()
         self._state = self._last_record = None
         return ()

@@ -188,8 +188,8 @@ class KafkaUsage:
                 silent_seconds = 0.0 if records else silent_seconds + _POLL_MS / 1_000
                 if silent_seconds > _SILENCE_SECONDS:
                     message = (
-                        f"{self._topic} partition {partition} has not answered for {_SILENCE_SECONDS:.0f} s; check the"
-                        " brokers"
+                        f"{self._topic} partition {partition} has not responded for {_SILENCE_SECONDS:.0f} s; "
+                        "check the brokers"
                     )
                     raise Unavailable(message)
                 for record in records:
@@ -242,4 +242,4 @@ def _take_use(key: bytes | None, value: bytes | None, last_uses: dict[bytes, Las
                 return
             case _:
                 pass
-    _log.warning("skipped a credential's last use that cannot be read; check who else writes to that topic")
+    _log.warning("skipped an unreadable record of a credential's last use; check who else writes to that topic")

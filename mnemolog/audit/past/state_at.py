@@ -171,7 +171,8 @@ async def replay_state(
     partition_numbers = subject.partitions(partitions)
     if moment.position is not None and len(partition_numbers) > 1:
         message = (
-            f"a position belongs to one partition, and this query covers {len(partition_numbers)}: give a time instead"
+            f"a position belongs to one partition, but this query covers {len(partition_numbers)}; "
+            "specify a time instead"
         )
         raise InvalidQuestion(message)
 

@@ -210,8 +210,8 @@ def open_export(folder: Path) -> ExportManifest:
                 digest.update(block)
     except OSError as error:
         message = (
-            f"{folder} is not a complete export: {error.strerror} ({Path(str(error.filename)).name}); name the folder"
-            " that `mnemolog audit export` wrote"
+            f"{folder} is not a complete export: {error.strerror} ({Path(str(error.filename)).name}); "
+            "specify the folder that `mnemolog audit export` wrote"
         )
         raise Malformed(message) from error
     if digest.hexdigest() != manifest.sha256:

@@ -85,4 +85,7 @@ class LeftoverCheck:
             if rows and not ranges.is_erased(self._state, hashed, rows[-1].ordinal):
                 count = f"{len(rows)} or more" if len(rows) == _COUNTED else len(rows)
                 first = rows[0].stream
-                yield f"the erasure of {stream} is finished, but has left {count} of its records, starting in {first}"
+                yield (
+                    f"the erasure of {stream} is finished, but has left {count} of its records behind, "
+                    f"starting in {first}"
+                )

@@ -198,7 +198,7 @@ def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
     """Return a sentence on how a stored row differs from the fold of the log, or "" if it does not."""
     expected_fields = folded.rows.get(row.key)
     if expected_fields is None:
-        return f"row {row.key} exists, but not according to the log"
+        return f"row {row.key} exists, but should not according to the log"
     if row.said != canonical_json.text(expected_fields):  # the order of fields may differ, so compare the values
         stored_fields = row.fields
         if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):

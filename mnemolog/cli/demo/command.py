@@ -94,7 +94,7 @@ def add_demo(parser: argparse.ArgumentParser) -> None:
     parser.description = "Start a temporary server, and show a turn, a conflict, recall, a kill and an erasure."
     parser.add_argument(
         "--url",
-        help="use this running server, with a new tenant that is erased at the end; the settings must point to its log",
+        help="use this running server, with a temporary tenant; the settings must point to the server's log",
     )
     parser.set_defaults(run=_run_demo)
 

@@ -35,7 +35,7 @@ def redirect_output(options: argparse.Namespace) -> Iterator[None]:
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except OSError as error:
-        message = f"{file} cannot be created: {error.strerror}; name a new file"
+        message = f"{file} cannot be created: {error.strerror}; choose a new file"
         raise Unavailable(message) from None
     with os.fdopen(descriptor, "w", encoding="utf-8") as output, redirect_stdout(output):
         try:

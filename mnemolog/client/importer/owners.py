@@ -89,7 +89,7 @@ class Owners:
         if not self._left_out:
             return []
         if not self._user:
-            return [f"left out {format_count(self._left_out.total(), 'item')} without a user. Name one with --user"]
+            return [f"left out {format_count(self._left_out.total(), 'item')} without a user. Specify one with --user"]
 
         user = self._user[:_NAME_CHARACTERS]
         problems = []

@@ -272,7 +272,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
             values.append(raw.decode() if serial_type % 2 else raw)
 
     if start != len(payload):
-        message = "the values do not fill their record"
+        message = "the record's length does not match its values"
         raise ValueError(message)
     return tuple(values)
 
@@ -284,7 +284,7 @@ def _read_varint(data: bytes, start: int) -> tuple[int, int]:
         number = number << 7 | data[position] & 0x7F
         if data[position] < _MORE_BYTES:
             return number, position + 1
-    message = "a number is too long"
+    message = "a variable-length integer is too long"
     raise ValueError(message)
 
 

@@ -41,9 +41,9 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
     labels = labels_of(host)
     if not any_host and (labels is None or (len(labels) > 1 and labels[-1] not in _RESERVED_DOMAINS)):
         detail = (
-            "without authentication, this server accepts only an IP address, a host name without dots such as"
-            " localhost, or one that ends with .localhost, .local or .internal. Use one of these, or turn"
-            " authentication on"
+            "without authentication, this server accepts only an IP address, a host name without dots (such as "
+            "localhost), or one that ends with .localhost, .local or .internal. Use one of these, "
+            "or turn authentication on"
         )
         raise Problem(Failure.FORBIDDEN, detail)
     origin = request.headers.get("origin")

@@ -73,8 +73,8 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         if tenant is None:
             return _refuse(
                 "invalid_client",
-                "the host of this request names no tenant that this client may act for; use the address of the"
-                " client's identity zone, or of one of its subscribers",
+                "the request's host name does not match a tenant that this client may act for; "
+                "use the address of the client's identity zone, or of one of its subscribers",
                 401,
             )
         call.services.logins.record_use(tenant, f"client/{client['id']}")

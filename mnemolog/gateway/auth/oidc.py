@@ -134,10 +134,10 @@ async def verify_token(
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
     if key is None:
-        return Invalid(f"the issuer does not publish its key {_shorten_for_log(identifier)}, or not any more")
+        return Invalid(f"the issuer does not publish its key {_shorten_for_log(identifier)}")
     if not isinstance(algorithm := header.get("alg"), str) or algorithm not in key.algorithms:
         return Invalid(
-            f"it is signed with {_shorten_for_log(algorithm)}, and its key is for {', '.join(sorted(key.algorithms))}"
+            f"it is signed with {_shorten_for_log(algorithm)}, but its key is for {', '.join(sorted(key.algorithms))}"
         )
 
     # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.

@@ -79,7 +79,7 @@ class ConsoleAuth:
             return NOBODY
         session = await self._find_session(request)
         if session is None:
-            raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or the session has expired")
+            raise Problem(Failure.UNAUTHENTICATED, "you are not signed in, or your session has expired")
         return replace(session[0], inspecting=True)
 
     def operations(self) -> tuple[Operation, ...]:
@@ -115,7 +115,7 @@ class ConsoleAuth:
             issuer_field = {} if issuer is None or issuer.provider is None else {"issuer": issuer.url}
             ways = [*(["link"] if self._gateway.redeem_link else []), *issuer_field, "token", "client"]
             return answer(
-                {"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **issuer_field}}, 401
+                {"error": {"code": "401", "message": "you are not signed in", "ways": ways, **issuer_field}}, 401
             )
 
         principal, claims = session

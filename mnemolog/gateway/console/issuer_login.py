@@ -37,16 +37,16 @@ _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
 _QUOTED_CHARACTERS = 300
 _ISSUER_UNREACHABLE = (
-    "the identity provider cannot be reached; the server's log says why; try again shortly, or use a token"
+    "the identity provider cannot be reached (see the server's log); try again shortly, or use a token"
 )
 _STALE_LOGIN = (
     "this sign-in was not started in this browser, is already complete, or took more than ten minutes; sign in again"
 )
-_INVALID_ANSWER = "the identity provider's response is not valid here; the server's log says why; sign in again"
+_INVALID_ANSWER = "the identity provider's response is not valid (see the server's log); sign in again"
 _CLIENT_HINT = "; compare MNEMOLOG_OIDC_CLIENT and MNEMOLOG_OIDC_CLIENT_SECRET with the client there"
 _MISSING_CLAIMS = (
     "the identity provider authenticated you, but does not say whose data you may see; "
-    "the server's log tells its operator what is missing"
+    "ask the operator to check the server's log"
 )
 _MIN_PRUNED_IDS = 10_000
 
@@ -173,7 +173,7 @@ class IssuerLogin:
             reason = f"the ID token is not valid: {id_claims.why or 'it cannot be read'}"
             raise _refuse_answer(reason)
         if id_claims.get("nonce") != nonce or id_claims.get("azp", provider.client) != provider.client:
-            reason = "the ID token was made for another sign-in or client"
+            reason = "the ID token was issued for another sign-in or client"
             raise _refuse_answer(reason)
         access_claims = await oidc.verify_token(
             issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids

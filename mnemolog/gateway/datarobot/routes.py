@@ -267,7 +267,9 @@ DATAROBOT = (
         body=_make_event_change_schema(),
         example={"body": {"content": "Hello, Ada"}},
         answer=formats.Event,
-        parameters=(Parameter("createdAt", "the event's token; without it the last writer wins", _TEXT),),
+        parameters=(
+            Parameter("createdAt", "the event's last known `createdAt`; if omitted, the last writer wins", _TEXT),
+        ),
         errors=(400, 404, 422),
     ),
     Operation(

@@ -116,7 +116,7 @@ FORGETTING = (
         operation_id="forgetting_extractions",
         handle=extractions,
         tag="Sessions",
-        summary="List the sessions whose memories are to be extracted",
+        summary="List the sessions that are awaiting memory extraction",
         entrance="token",
         effect="read",
         answer=formats.Sessions,
@@ -137,7 +137,9 @@ FORGETTING = (
         effect="write",
         parameters=(
             Parameter(
-                "through", "the latest `createdAt` that was read; refused if there is a later one", {"type": "string"}
+                "through",
+                "the latest `createdAt` that was read; the request fails if there is a later one",
+                {"type": "string"},
             ),
         ),
         status=204,

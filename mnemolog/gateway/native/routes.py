@@ -103,7 +103,7 @@ def _merge_arguments(query: dict[str, Any], body: dict[str, Any], path: dict[str
 
     for field, value in path.items():
         if field in body and body[field] != value:
-            detail = "is given by the path; leave it out"
+            detail = "is already given by the path; omit it"
             raise invalid(detail, "body", field)
     return body | query | path
 

@@ -40,8 +40,8 @@ class CacheWatch:
         self._misses_left[model] -= 1
         if not self._misses_left[model]:
             _log.warning(
-                "chat route: long turns with the model %r report no cached tokens, so each may pay for the whole chat;"
-                " add cache_control (Claude) or prompt_cache_options (GPT-5.6 and later) to the requests",
+                "chat route: long turns with the model %r report no cached tokens, so each may be billed for the "
+                "whole chat; add cache_control (Claude) or prompt_cache_options (GPT-5.6 and later) to the requests",
                 model,
             )
 

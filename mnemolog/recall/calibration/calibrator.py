@@ -85,8 +85,8 @@ class Calibrator:
         except Exception as error:  # noqa: BLE001 -- no error of a model may fail a search
             self._retry_at = time.monotonic() + _RETRY_SECONDS
             _log.warning(
-                "the embedding model could not be calibrated, so contexts have only what matches their query: %s;"
-                " retrying in a minute",
+                "the embedding model could not be calibrated, so contexts include only direct matches: %s; "
+                "retrying in a minute",
                 error,
             )
         finally:

@@ -112,7 +112,7 @@ class HybridSearch:
         try:
             encoding = None if question.mode == "words" else await query.get()
         except TimeoutError:
-            message = "the embedding model has not answered in time; try again shortly"
+            message = "the embedding model timed out; try again shortly"
             raise Unavailable(message) from None
 
         unchanged = None

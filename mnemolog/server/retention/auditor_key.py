@@ -14,13 +14,13 @@ from mnemolog.files import fsync_path
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 _SEED_BYTES = 32
-_HOW_TO_MAKE = "`mnemolog audit sign --key FILE --heads FOLDER` creates one"
+_HOW_TO_MAKE = "create one with `mnemolog audit sign --key FILE --heads FOLDER`"
 
 
 def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
     """Return the auditor's key; with `make`, create it if it is missing. Raises BadConfiguration."""
     if not settings.audit_key:
-        message = f"MNEMOLOG_AUDIT_KEY (or --key) must name the file of the auditor's key; {_HOW_TO_MAKE}"
+        message = f"MNEMOLOG_AUDIT_KEY (or --key) must name the auditor's key file; {_HOW_TO_MAKE}"
         raise BadConfiguration(message)
     file = Path(settings.audit_key)
     if make and not file.exists():
@@ -40,8 +40,8 @@ def read_key(file: Path) -> HeadKey:
         raise BadConfiguration(message) from None
     except (OSError, ValueError, Malformed) as error:
         message = (
-            f"{file} is not an auditor's key, 32 bytes in hex: {error}; name the key file that `mnemolog audit sign`"
-            " created"
+            f"{file} is not an auditor's key (32 bytes in hex): {error}; "
+            "specify the key file that `mnemolog audit sign` created"
         )
         raise BadConfiguration(message) from None
 

@@ -20,7 +20,7 @@ async def make_token_id(people: StorePeople, tenant: str, name: str, user: str |
     """Return the token id for a name. Raises ServiceError if the name is invalid or may identify a person."""
     identifier = "-".join(name.split())
     if user is not None:
-        message = f"must be left out for a user's token: {_REASON}. The console shows it as this user's token"
+        message = f"must be omitted for a user's token: {_REASON}. The console shows it as this user's token"
     elif not _VALID_NAME.fullmatch(identifier):
         message = "must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
     elif person := await _find_person(people, tenant, identifier):

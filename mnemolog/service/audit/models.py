@@ -32,7 +32,7 @@ def _check_time(text: str) -> str:
 
 def _check_kinds(text: str) -> str:
     if text and (unknown := set(text.split(",")) - KINDS):
-        message = f"there is no kind {min(unknown)[:100]!r}; valid kinds are {', '.join(sorted(KINDS))}"
+        message = f"unknown kind {min(unknown)[:100]!r}; valid kinds are {', '.join(sorted(KINDS))}"
         raise ValueError(message)
     return text
 
@@ -52,8 +52,12 @@ class Subject(AuditRequest):
     stream: Annotated[
         str | None, Field(description="a stream's name, or the id of a memory, session, space, message or group")
     ] = None
-    agent: Annotated[str | None, Field(alias="agentID", description="only this agent's data of invokerID")] = None
-    invoker: Annotated[str | None, Field(alias="invokerID", description="a user, with all agents and sessions")] = None
+    agent: Annotated[
+        str | None, Field(alias="agentID", description="only this agent's data about the user in `invokerID`")
+    ] = None
+    invoker: Annotated[
+        str | None, Field(alias="invokerID", description="a user; covers all their agents and sessions")
+    ] = None
 
 
 class HistoryQuery(Subject):
@@ -65,7 +69,7 @@ class HistoryQuery(Subject):
 class StateQuery(Subject):
     """A query for the state of a scope at a past time or position."""
 
-    as_of: Annotated[str, Field(alias="asOf", description="an ISO-8601 time, or a position as histories show it")]
+    as_of: Annotated[str, Field(alias="asOf", description="an ISO-8601 time, or a log position from a history entry")]
 
 
 class PastSearch(AuditRequest):
@@ -91,13 +95,16 @@ class UsageQuery(Subject):
 class ChangesQuery(AuditRequest):
     """A filter and a cursor for the change feed."""
 
-    before: Annotated[str | None, Field(description="the `next` of the previous page: older changes")] = None
+    before: Annotated[
+        str | None, Field(description="the `next` cursor from the previous page, to get older changes")
+    ] = None
     after: Annotated[
-        str | None, Field(description="`start`, a `latest`, or the id of an event: what came since, oldest first")
+        str | None,
+        Field(description="list changes after this point, oldest first: `start`, a `latest` cursor, or an event id"),
     ] = None
     what: Annotated[
         Annotated[str, AfterValidator(_check_kinds)] | None,
-        Field(description="only these kinds, separated by commas, as entries name them"),
+        Field(description="comma-separated list of entry kinds to include"),
     ] = None
     find: Annotated[
         Annotated[str, Field(max_length=_MAX_SEARCH_CHARACTERS)] | None,
@@ -109,7 +116,7 @@ class ChangesQuery(AuditRequest):
 class ErasuresQuery(AuditRequest):
     """A request for a page of erasures."""
 
-    before: Annotated[str | None, Field(description="the `next` of the previous page")] = None
+    before: Annotated[str | None, Field(description="the `next` cursor from the previous page")] = None
     limit: _PageLimit = 100
 
 

@@ -55,7 +55,7 @@ async def check_reach(ports: Ports, tenant: str, selection: Selection, period: r
     if len(times) > UNDO_LIMIT:
         split = to_text(period.stop - 1)
         detail = (
-            f"more than {UNDO_LIMIT:,} answers were given this; undo it in parts: first with `answers_until` {split},"
-            f" and then with `answers_since` {split}"
+            f"more than {UNDO_LIMIT:,} answers were based on this data; undo it in parts: "
+            f"first with `answers_until` {split}, and then with `answers_since` {split}"
         )
         raise ServiceError(Reason.TOO_LARGE, detail)

@@ -25,7 +25,7 @@ class PolicyChange(PolicyDays):
     @model_validator(mode="after")
     def _require_change(self) -> Self:
         if not self.model_fields_set:
-            message = "give memory_days, message_days or usage_log_days to change"
+            message = "nothing to change: specify memory_days, message_days or usage_log_days"
             raise ValueError(message)
         return self
 

@@ -25,9 +25,9 @@ class ImportRequest(RequestModel):
 
     user: Identifier
     export: PersonExport
-    agent: Identifier | None = Field(default=None, description="the agent that gets all memories and messages")
-    dry_run: bool = Field(default=False, description="only count")
-    taken_back: list[Id] = Field(default=[], description="from the result of the previous part")
+    agent: Identifier | None = Field(default=None, description="the agent to import all memories and messages into")
+    dry_run: bool = Field(default=False, description="count what would be imported, without storing it")
+    taken_back: list[Id] = Field(default=[], description="the value returned for the previous part of this import")
 
 
 class Imported(ResultModel):

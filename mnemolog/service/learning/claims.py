@@ -70,6 +70,9 @@ async def limit_wishes(
             continue
         room -= 1
         if room < 0:
-            _log.warning("cannot pin a wish: its user already has %d. Unpin or retire some", WISH_LIMIT)
+            _log.warning(
+                "cannot pin a learned instruction, because the user already has %d pinned. Unpin or retire some",
+                WISH_LIMIT,
+            )
             limited[position] = sentence._replace(kind="fact")
     return limited

@@ -90,7 +90,7 @@ class IdleLearning:
         except ServiceError as error:
             backoff.record_failure(error.retry_after or 0)
             _log.warning(
-                "cannot learn from a conversation of tenant %s; trying again in %d s: %s",
+                "cannot learn from a conversation in tenant %s; retrying in %d s: %s",
                 conversation.tenant,
                 backoff.seconds,
                 error,

@@ -11,15 +11,17 @@ from mnemolog.service.erasure.models import ErasureCounts
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
 Similar = Annotated[
-    list[str], Field(description="other users whose names have this one as a whole word; they are not included")
+    list[str], Field(description="other users whose names contain this name as a whole word; they are not included")
 ]
-Compared = Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]
+Compared = Annotated[
+    bool, Field(description="whether every user's name was checked for `similar`; a preview checks them all")
+]
 
 
 class PeopleQuery(RequestModel):
     """A page of people."""
 
-    after: Annotated[str | None, Field(description="the `next` of the previous page")] = None
+    after: Annotated[str | None, Field(description="the `next` cursor from the previous page")] = None
     limit: Annotated[int, Field(ge=1, le=1_000, description="maximum number of results")] = 100
     prefix: Annotated[str | None, Field(max_length=NAME_LIMIT, description="only names with this prefix")] = None
 

@@ -82,7 +82,7 @@ def test_a_history_without_a_cache_mark_is_counted_and_an_unreadable_answer_is_l
             http.post("/openai/v1/chat/completions", json={"messages": history, **fields}, headers=headers)
         counts = re.findall(r'mnemolog_chat_cache_marks_total{result="(.+)"} (\d+)', http.get("/metrics").text)
     assert dict(counts) == {"unnamed": "2", "marked": "1"}
-    assert (tmp_path / "server.log").read_text("utf-8").count("no answer that can be read") == 1
+    assert (tmp_path / "server.log").read_text("utf-8").count("no readable answer") == 1
 
 
 def test_long_uncached_turns_are_logged_once_for_each_model(serve, model, tmp_path):

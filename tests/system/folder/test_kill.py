@@ -502,7 +502,7 @@ def test_a_second_server_on_the_same_folder_is_refused(shared: Serving) -> None:
     assert refused.returncode == 1
     assert refused.stdout == ""
     (line,) = refused.stderr.splitlines()
-    assert f"another mnemolog server runs on the data folder {shared.data}" in line
+    assert f"another mnemolog server is running on the data folder {shared.data}" in line
     assert "--data" in line
     assert space_and_session(shared.datarobot())
 

@@ -308,7 +308,7 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
 def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
     sandbox.hook(prompt("chat", RULE))
     os.kill(sandbox.find_holder(), signal.SIGSTOP)
-    assert "no answer in 0.8 s" in sandbox.hook(prompt("chat", QUESTION), "--timeout", "1")["systemMessage"]
+    assert "timed out after 0.8 s" in sandbox.hook(prompt("chat", QUESTION), "--timeout", "1")["systemMessage"]
     assert sandbox.hook(answer("chat", "That one."), "--timeout", "1") == {}
 
 
@@ -318,7 +318,7 @@ def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
         ("[1", [], "standard input is not an event"),
         (json.dumps(prompt("chat", RULE)), ["--wrong"], "--wrong"),
         (json.dumps(prompt("chat", RULE)), ["--data", "/dev/null/memory"], "/dev/null/memory"),
-        (json.dumps(prompt("chat", RULE)), ["--to", "http://127.0.0.1:8798"], "does not answer"),
+        (json.dumps(prompt("chat", RULE)), ["--to", "http://127.0.0.1:8798"], "is not responding"),
     ],
     ids=["input", "option", "folder", "server"],
 )

@@ -59,7 +59,7 @@ def test_only_the_facts_are_compressed_and_no_check_objects(kafka):
     assert run("check") == run("check", compression="zstd") == (0, "6 topics are as declared\n")
     advice = run("create", compression="uncompressed")[1]
     assert "memory.facts: compression.type is zstd, recommended uncompressed" in advice
-    with pytest.raises(BadConfiguration, match="give only one"):
+    with pytest.raises(BadConfiguration, match="specify only one"):
         run("create", compression="zstd", accept=["compression.type"])
     watch = TopicWatch(cluster, [FACTS])
     for _ in range(2):

@@ -103,7 +103,7 @@ def test_after_deleted_facts_are_given_up_no_erasure_leaves_their_rows(kafka, re
             return {item["text"] for item in http.get("/memories", params={"user": ANN}).json()["items"]}
 
         worker = stack.start("worker", "projector", **skip)
-        until(lambda: "no erasure would reach them" in str(worker.read_health()), pause=0.3)
+        until(lambda: "those can no longer be erased" in str(worker.read_health()), pause=0.3)
         until(lambda: worker.read_health()["projector"]["1"] == "works", pause=0.3)
         assert "has a nut allergy" in stack.run("people", "export", ANN, "--tenant", "local", **skip)  # the last copy
         worker.stop()

@@ -124,7 +124,7 @@ def test_settings_that_a_service_does_not_allow_are_accepted_by_name(kafka: Kafk
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 1
     with pytest.raises(BadConfiguration, match="records would be lost"):
         kafka.command("check", partitions=1, prefix=prefix, accept=["cleanup.policy"])
-    with pytest.raises(BadConfiguration, match="not a setting that mnemolog asks for"):
+    with pytest.raises(BadConfiguration, match="not a setting that mnemolog requires"):
         kafka.command("check", partitions=1, prefix=prefix, accept=["typo"])
 
 

@@ -270,7 +270,9 @@ def assert_nothing_is_rebuilt(stack, before, after):
     after["sequencer"].stop()
     stack.start("worker", "sequencer", data=folder).wait_ready()
     for log in stack.folder.glob("*.log"):
-        assert not re.findall(r".*(?:all facts are replayed|is rebuilt|are rebuilt).*", log.read_text())
+        assert not re.findall(
+            r".*(?:all facts are replayed|replaying all|(?:is|are) rebuilt|log no longer has).*", log.read_text()
+        )
 
 
 def assert_all_verifies(stack, jobs):

@@ -79,7 +79,7 @@ def test_a_failed_service_ends_the_process_and_the_others_hand_over(tmp_path: Pa
     code, printed, logged = wait_for_exit(start_host(tmp_path, "Working", "Failing"))
     assert code == 1
     assert "handed over" in printed
-    assert "Failing failed, so the process exits" in logged
+    assert "Failing failed, so the process is exiting" in logged
     assert logged.count("a disk has died") == 1
     assert "a disk has died" in "".join(logged.splitlines()[-3:])
 

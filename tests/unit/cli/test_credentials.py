@@ -117,11 +117,11 @@ def test_revoking_an_unknown_credential_fails(run: Run, data: Path) -> None:
     """An unknown id is named; one that two tenants have needs the tenant; another tenant's does not count."""
     begin(data)
     said = run("clients", "revoke", "nobody")
-    assert said == (1, "", "mnemolog: clients: there is none with the id nobody; check the id and --tenant\n")
+    assert said == (1, "", "mnemolog: clients: id nobody was not found; check the id and --tenant\n")
     assert run("tokens", "revoke", "nobody").code == 1
     for tenant in ("acme", "globex"):
         run("clients", "create", "--tenant", tenant, "--id", "sb")
-    assert "name one with --tenant" in run("clients", "revoke", "sb").err
+    assert "choose one with --tenant" in run("clients", "revoke", "sb").err
     assert run("clients", "revoke", "sb", "--tenant", "initech").code == 1
     assert made(run("clients", "revoke", "sb", "--tenant", "globex", "--json"))["tenant"] == "globex"
     assert [row["tenant"] for row in json.loads(run("clients", "list", "--json").out)] == ["acme"]
@@ -147,7 +147,7 @@ def test_a_secret_can_be_written_to_a_private_file(kind: str, run: Run, data: Pa
     whole = file.read_text("utf-8")
     assert json.loads(whole)["tenant"] == "acme"
     again = run(kind, "create", "--tenant", "acme", "--out", str(file))
-    assert (again.code != 0, "name a new file" in again.err) == (True, True)
+    assert (again.code != 0, "choose a new file" in again.err) == (True, True)
     assert file.read_text("utf-8") == whole
     assert len(json.loads(run(kind, "list", "--json").out)) == 1
     assert run(kind, "create", "--tenant", "a/b", "--out", str(tmp_path / "other")).code == 2

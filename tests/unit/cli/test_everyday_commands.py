@@ -106,7 +106,7 @@ def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
         memory.conversation("monday", user="ann").add("user", "I like tea.")
         for command in ("conversations", "context tea", "search tea", "forget --containing tea", "export"):
             main(command.split())
-            assert "name the user with --user" in capsys.readouterr().err, command
+            assert "specify the user with --user" in capsys.readouterr().err, command
             assert main([*command.split(), "--user", "ann"]) == 0
             assert "--user" not in capsys.readouterr().err, command
         assert run("conversations", "--json") == "[]\n"

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
         (("clients", "create", "--tenant"), "--tenant"),
         (("clients", "create", "--tenant", "a/b"), "--tenant must be a name without a slash"),
         (("clients", "create", "--tenant", " "), "--tenant"),
-        (("clients", "create", "--tenant", "a", "--subscribers", "b"), "--subscribers needs --identityzone"),
+        (("clients", "create", "--tenant", "a", "--subscribers", "b"), "--subscribers requires --identityzone"),
         (("clients", "create", "--tenant", "a", "--id", "x" * 5_000), "invalid arguments: "),
         (("tokens", "create", "--tenant", "a", "--user", " "), "invalid arguments: "),
         (("tokens", "create", "--tenant", "a\udcff", "--user", "u"), "not UTF-8"),
@@ -44,7 +44,7 @@ def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     said = run("clients", "list")
     assert (said.code, said.out) == (2, "")
-    assert "MNEMOLOG_PROT is not a setting" in said.err
+    assert "MNEMOLOG_PROT is not a mnemolog setting" in said.err
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_a_mistyped_folder_exits_with_1_and_is_not_created(command: str, run: Ru
     """What reads, revokes or erases needs a log; a new and empty one would look like success."""
     said = run(*command.split())
     assert (said.code, said.out) == (1, "")
-    assert f"there is no mnemolog.db in {data}; name the data folder with --data" in said.err
+    assert f"there is no mnemolog.db in {data}; specify the data folder with --data" in said.err
     assert not data.exists()
 
 
@@ -141,11 +141,11 @@ def test_the_settings_are_shown_as_they_hold(run: Run, data: Path, monkeypatch: 
 
 def test_a_command_says_when_a_setting_sends_it_past_its_folder(run, monkeypatch, tmp_path):
     assert run("tokens", "create").code == 0
-    assert "on Kafka" not in run("config", "show").err
+    assert "uses Kafka" not in run("config", "show").err
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
     monkeypatch.setenv("MNEMOLOG_KAFKA", "127.0.0.1:9092")  # The command does not connect.
     monkeypatch.setenv("MNEMOLOG_REDIS", "redis://127.0.0.1:6379")
-    assert "work on Kafka, and not on the data in" in run("config", "show").err
+    assert "uses Kafka because of MNEMOLOG_RUNTIME; to use the data in" in run("config", "show").err
     for runtime in ("kafka", "embedded"):
-        assert "on Kafka" not in run("config", "show", "--runtime", runtime).err
-    assert "on Kafka" not in run("config", "show", where=tmp_path / "gateway").err
+        assert "uses Kafka" not in run("config", "show", "--runtime", runtime).err
+    assert "uses Kafka" not in run("config", "show", where=tmp_path / "gateway").err

@@ -77,7 +77,7 @@ def test_a_file_of_a_code_page_is_read_if_it_is_named(run: Run, tmp_path: Path) 
     said = run("publish", str(file), "--tenant", "acme")
     assert said.code == 1
     assert "line 2: not sent: the line is not UTF-8 at character" in said.err
-    assert said.out.endswith("1 of 2 are in the log; the others are named above\n")
+    assert said.out.endswith("1 of 2 are in the log; the others are listed above\n")
     report, _ = published(run, file, "--encoding", "windows-1252")
     assert (report["accepted"], report["repeated"]) == (1, 1)
 

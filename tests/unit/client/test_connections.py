@@ -45,7 +45,7 @@ def test_a_server_that_hangs_is_not_waited_for_on_each_kept_connection(monkeypat
         for thread in threads:
             thread.join()
         hangs.set()
-        with pytest.raises(Unavailable, match="does not answer"):
+        with pytest.raises(Unavailable, match="is not responding"):
             memory.list()
         ends.set()
     assert len(asked) == 1

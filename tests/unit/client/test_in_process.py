@@ -217,7 +217,7 @@ def test_a_server_is_found_in_the_environment(monkeypatch: pytest.MonkeyPatch) -
     with pytest.raises(Invalid, match="MNEMOLOG_URL"):
         Memory()
     monkeypatch.setenv("MNEMOLOG_URL", "http://127.0.0.1:1")
-    with Memory() as memory, pytest.raises(Unavailable, match="does not answer"):
+    with Memory() as memory, pytest.raises(Unavailable, match="is not responding"):
         memory.list()
 
 

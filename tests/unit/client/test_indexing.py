@@ -116,7 +116,7 @@ def test_with_an_endpoint_the_command_names_the_agents_that_it_leaves_out(tmp_pa
                 memory.conversation("first", user="eve", agent=agent).add("user", f"Hello, {agent}")
 
         assert main(["index", "--data", str(tmp_path)]) == 0
-        assert "may charge: 'shop'; index each with --agent" in capsys.readouterr().out
+        assert "may charge for them: 'shop'; index each with --agent" in capsys.readouterr().out
         assert ("Hello, assistant" in texts, "Hello, shop" in texts) == (True, False)
         assert main(["index", "--data", str(tmp_path), "--agent=shop"]) == 0
         assert "Hello, shop" in texts

@@ -60,7 +60,9 @@ def test_guarantee_1_no_two_sequencers_work_with_the_same_snapshots(
         if len(hosted) > 1:
             return
         for second in ("sequencer", "all"):
-            with pytest.raises(Unavailable, match=f"another .* sequencer runs on the data folder {tmp_path};.*--data"):
+            with pytest.raises(
+                Unavailable, match=f"another .* sequencer is running on the data folder {tmp_path};.*--data"
+            ):
                 worker.run(settings, second)
         worker.run(settings, "projector")
         with SequencingLock(FolderFiles(tmp_path)):
@@ -147,7 +149,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
             for end in (200, 400, 600):
                 await log.append(0, commands(range(end - 200, end)))
                 await until_async(partial(reached, condition, end))
-            assert "partition 0 will be saved later" in caplog.text
+            assert "cannot save the state of partition 0; will retry" in caplog.text
             assert "disk is full" in caplog.text
             files[0].execute("PRAGMA max_page_count=100000")
         return await log.end(0)

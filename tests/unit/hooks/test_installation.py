@@ -150,7 +150,7 @@ def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):
     assert sandbox.run(MNEMOLOG, "hooks", "install", "codex", cwd=sandbox.home).stderr == ""
     done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--project")
     assert done.returncode == 0
-    assert f"{sandbox.home}/.codex/hooks.json has hooks, too" in done.stderr
+    assert f"{sandbox.home}/.codex/hooks.json also has hooks" in done.stderr
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def test_an_answer_does_not_bring_back_a_person_who_was_erased_meanwhile(memory,
 def test_a_misspelled_option_is_refused_at_once(tmp_path):
     with pytest.raises(TypeError, match="valid options are budget"):
         MnemologMiddleware(tmp_path, user="ann", tokens=10)
-    with pytest.raises(Invalid, match="no time zone named 'Seoul'"):
+    with pytest.raises(Invalid, match="unknown time zone 'Seoul'"):
         MnemologMiddleware(tmp_path, user="ann", timezone="Seoul")
 
 

@@ -132,5 +132,5 @@ def test_a_command_is_followed_from_its_decision_to_the_projection(
 
 def test_without_the_library_the_error_names_its_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
-    with pytest.raises(BadConfiguration, match="the extra `tracing`"):
+    with pytest.raises(BadConfiguration, match="the `tracing` extra"):
         create_tracing("gateway", {"OTEL_TRACES_EXPORTER": "console"})

@@ -77,7 +77,7 @@ def test_a_server_does_not_outlive_its_retention(tmp_path: Path) -> None:
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=90, env=environment)
     assert done.returncode == 1, done
-    assert "mnemolog-retention has failed, so the server exits" in done.stderr
+    assert "mnemolog-retention failed, so the server is exiting" in done.stderr
 
 
 def test_the_end_of_python_is_no_failure() -> None:

@@ -171,7 +171,7 @@ def test_a_text_on_which_the_connection_breaks_is_blamed_while_others_pass(endpo
         with pytest.raises(Unready):
             embedder.embed(["tea"])
     is_down = False
-    with pytest.raises(ValueError, match="refuses this text"):
+    with pytest.raises(ValueError, match="rejected this text"):
         embedder.embed(["poison"])
     assert len(embedder.embed(["tea"])) == 1
 

@@ -83,7 +83,7 @@ def test_a_second_server_gets_an_error_that_names_the_folder(tmp_path: Path) -> 
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         with (
-            pytest.raises(Unavailable, match=f"runs on the data folder {re.escape(str(tmp_path))};.*--data"),
+            pytest.raises(Unavailable, match=f"is running on the data folder {re.escape(str(tmp_path))};.*--data"),
             SequencingLock(folder),
         ):
             pytest.fail("two servers on one folder")

@@ -119,7 +119,7 @@ def test_a_whole_number_is_the_name_of_its_digits(call):
         ("conversations.append", {**CHAT, "messages": [{"role": "user", "txt": "a"}]}, "did you mean `text`"),
         ("memories.add", dict.fromkeys(map(str, range(1_000))), "valid fields are: user"),
         ("memories.page", {"": 1}, "no such field"),
-        ("memories.update", {"id": "a"}, "give text"),
+        ("memories.update", {"id": "a"}, "specify text"),
     ],
 )
 def test_a_mistake_is_named_as_the_caller_spells_it(call, operation, arguments, expected):

@@ -65,7 +65,7 @@ def test_options_override_variables_and_variables_override_the_file(
         ("MNEMOLOG_WRITE_WAIT", "long", "a number of seconds, not 'long'"),
         ("MNEMOLOG_COMMAND_DAYS", "1.5", "a whole number, not '1.5'"),
         ("MNEMOLOG_LOG_LEVEL", "loud", "debug, info, warning or error, not 'loud'"),
-        ("MNEMOLOG_PROT", "8080", "is not a setting of mnemolog"),
+        ("MNEMOLOG_PROT", "8080", "is not a mnemolog setting"),
         ("MNEMOLOG_WRITE_WAIT", "nan", "seconds"),
         ("MNEMOLOG_WRITE_WAIT", "-1", "seconds"),
         ("MNEMOLOG_SEARCH_WAIT", "inf", "seconds"),
@@ -141,7 +141,7 @@ def test_a_wrong_option_is_named_as_it_was_given() -> None:
 def test_no_auth_is_refused_on_an_address_that_others_reach() -> None:
     """Unless that is said to be meant."""
     assert load({"no_auth": True}).no_auth
-    with pytest.raises(BadConfiguration, match=r"MNEMOLOG_NO_AUTH would let everyone.*MNEMOLOG_NO_AUTH_ANYWHERE"):
+    with pytest.raises(BadConfiguration, match=r"MNEMOLOG_NO_AUTH would let anyone.*MNEMOLOG_NO_AUTH_ANYWHERE"):
         load({"no_auth": True, "host": "0.0.0.0"})  # noqa: S104 -- the point of the test
     assert load({"no_auth": True, "host": "0.0.0.0", "no_auth_anywhere": "1"}).no_auth_anywhere  # noqa: S104
 
@@ -217,7 +217,7 @@ def test_a_secret_may_lie_in_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     with pytest.raises(BadConfiguration, match="MNEMOLOG_TOKEN_KEY_FILE must name a file"):
         load({})
     monkeypatch.setenv("MNEMOLOG_PORT_FILE", str(held))
-    with pytest.raises(BadConfiguration, match="MNEMOLOG_PORT_FILE is not a setting"):
+    with pytest.raises(BadConfiguration, match="MNEMOLOG_PORT_FILE is not a mnemolog setting"):
         load({})
 
 
@@ -280,14 +280,20 @@ def test_every_secret_is_a_setting_that_is_not_printed() -> None:
         ),
         ({"kafka_sasl": "PLAIN", "kafka_user": "u"}, "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and"),
         ({"kafka_password": "p"}, "MNEMOLOG_KAFKA_SASL is not set"),
-        ({"kafka_ca": "ca.pem"}, "MNEMOLOG_KAFKA_CA: nothing is encrypted, as MNEMOLOG_KAFKA_TLS is not true"),
+        (
+            {"kafka_ca": "ca.pem"},
+            "MNEMOLOG_KAFKA_CA: the connection is not encrypted, because MNEMOLOG_KAFKA_TLS is not true",
+        ),
         ({"kafka_tls": True, "kafka_key": "k.pem"}, "MNEMOLOG_KAFKA_KEY needs MNEMOLOG_KAFKA_CERTIFICATE"),
-        ({"kafka_tls": True, "kafka_ca": "/nowhere"}, "MNEMOLOG_KAFKA_CA must be a file of certificates in PEM"),
-        ({"redis_ca": "ca.pem"}, "MNEMOLOG_REDIS_CA: nothing is encrypted, as MNEMOLOG_REDIS is not rediss://"),
+        ({"kafka_tls": True, "kafka_ca": "/nowhere"}, "MNEMOLOG_KAFKA_CA must be a PEM certificate file"),
+        (
+            {"redis_ca": "ca.pem"},
+            "MNEMOLOG_REDIS_CA: the connection is not encrypted, because MNEMOLOG_REDIS is not rediss://",
+        ),
         ({"redis": "tcp://x"}, "MNEMOLOG_REDIS must be a Redis URL"),
         ({"redis": "rediss://x/0?ssl_cert_reqs=none"}, "the option ssl_cert_reqs in the URL would override"),
         ({"redis": "rediss://a:b@x", "redis_user": "c"}, "MNEMOLOG_REDIS contains a user or a password, and"),
-        ({"qdrant": "http://x", "qdrant_ca": "ca.pem"}, "MNEMOLOG_QDRANT_CA: nothing is encrypted"),
+        ({"qdrant": "http://x", "qdrant_ca": "ca.pem"}, "MNEMOLOG_QDRANT_CA: the connection is not encrypted"),
     ],
 )
 def test_invalid_connection_settings_are_rejected(options: dict[str, object], named: str) -> None:
@@ -311,7 +317,7 @@ def test_a_certificate_and_another_key_do_not_go_together(tmp_path: Path) -> Non
     assert load({**given, "redis_key": str(one.key)}).redis_key
     assert load({**given, "redis_certificate": str(one.both)}).redis_certificate
     with pytest.raises(
-        BadConfiguration, match="MNEMOLOG_REDIS_CERTIFICATE and MNEMOLOG_REDIS_KEY must be files in PEM"
+        BadConfiguration, match="MNEMOLOG_REDIS_CERTIFICATE and MNEMOLOG_REDIS_KEY must be matching PEM files"
     ):
         load({**given, "redis_key": str(other.key)})
 
@@ -368,7 +374,7 @@ def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pyte
     monkeypatch.setenv("MNEMOLOG_TOKEN", "t")
     assert load({}) == Settings()
     monkeypatch.setenv("MNEMOLOG_TOKENS", "t")
-    with pytest.raises(BadConfiguration, match="MNEMOLOG_TOKENS is not a setting"):
+    with pytest.raises(BadConfiguration, match="MNEMOLOG_TOKENS is not a mnemolog setting"):
         load({})
 
 

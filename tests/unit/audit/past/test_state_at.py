@@ -157,7 +157,7 @@ def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
 def test_a_position_is_that_of_one_partition() -> None:
     """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
-    with pytest.raises(InvalidQuestion, match="give a time"):
+    with pytest.raises(InvalidQuestion, match="specify a time"):
         asyncio.run(replay_state(told.log, 2, AuditSubject(tenant="acme"), Moment.parse("0:1"), project))
 
 

@@ -81,7 +81,7 @@ def test_guarantee_7_a_session_that_a_spaces_erasure_has_left_is_reported():
     pipeline.log.expire(0, 1)
     assert verify(pipeline) == [
         (
-            f"the erasure of acme/space/{space} is finished, but has left 1 of its records, "
+            f"the erasure of acme/space/{space} is finished, but has left 1 of its records behind, "
             f"starting in acme/session/{session}"
         )
     ]

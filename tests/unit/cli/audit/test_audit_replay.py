@@ -66,5 +66,5 @@ def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None
     assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2
     assert "must not be empty" in run("audit", "replay", "--tenant", "acme", "--user", "", "--as-of", "0:0").err
-    assert "--agent needs --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
+    assert "--agent requires --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
     assert "cannot be combined with --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err

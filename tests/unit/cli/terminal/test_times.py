@@ -147,4 +147,4 @@ def test_random_text_is_parsed_as_a_time_or_rejected() -> None:
 
 def test_an_unknown_time_zone_is_named_as_the_cause(run):
     refused = run("audit", "usage", "--since", "yesterday Europe/Atlantis")
-    assert (refused.code, "there is no time zone named 'Europe/Atlantis'" in refused.err) == (2, True)
+    assert (refused.code, "unknown time zone 'Europe/Atlantis'" in refused.err) == (2, True)

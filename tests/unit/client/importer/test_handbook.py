@@ -122,7 +122,7 @@ def test_a_pin_follows_its_rule_and_a_dry_run_says_the_same(memory, tmp_path):
     assert [item.text for item in memory.context("Good morning!", user="ann").items] == [f"shop: {REFUND.format(75)}"]
     moved, ended = sorted(preview.notices, reverse=True)
     assert f"its pin moves to 'shop: {REFUND.format(75)}'" in moved
-    assert f"{LUNCH}' is retired; its pin ends" in ended
+    assert f"{LUNCH}' is retired; its pin is removed" in ended
 
     share(memory, tmp_path, shop=REFUND.format(500))
     assert list_texts(memory) == list_texts(memory, pinned=True) == [REFUND.format(500)]
@@ -132,7 +132,7 @@ def test_the_pin_of_a_removed_row_does_not_move_to_another_row_that_has_changed(
     header = "| City | Hotel per night | Meals per day |\n|---|---|---|\n"
     share(memory, tmp_path, limits=f"{header}| Oslo | 190 | 44 |\n| Rome | 150 | 38 |")
     memory.update(find(memory, "Oslo").id, pinned=True)
-    assert "its pin ends" in share(memory, tmp_path, limits=f"{header}| Rome | 160 | 38 |").notices[0]
+    assert "its pin is removed" in share(memory, tmp_path, limits=f"{header}| Rome | 160 | 38 |").notices[0]
     assert list_texts(memory, pinned=True) == []
 
 
@@ -152,7 +152,7 @@ def test_an_interrupted_import_loses_no_pin(memory, tmp_path, monkeypatch, call)
             share(memory, tmp_path, shop=REFUND.format(75))
     assert REFUND.format(75) in list_texts(memory, pinned=True)
 
-    assert "ends" not in " ".join(share(memory, tmp_path).notices)
+    assert "is removed" not in " ".join(share(memory, tmp_path).notices)
     assert list_texts(memory) == list_texts(memory, pinned=True) == [REFUND.format(75)]
 
 

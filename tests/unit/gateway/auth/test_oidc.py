@@ -117,7 +117,7 @@ WHY: dict[str, str] = {
     "for another audience": "it is for the audience 'another', not for 'mnemolog'",
     "of another issuer": "it is from the issuer 'https://elsewhere', not 'http://127.0.0.1:",
     "of another key": "its signature or a claim is not valid (InvalidSignatureError)",
-    "of a key that nobody knows": "the issuer does not publish its key 'made-up', or not any more",
+    "of a key that nobody knows": "the issuer does not publish its key 'made-up'",
     "without a tenant": "it has no valid claim tenant (MNEMOLOG_OIDC_TENANT_CLAIM); it has aud, exp, iss, roles, sub",
     "without a subject": "it has no claim sub",
 }

@@ -237,7 +237,7 @@ def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
     server.reasons = {"search": "the vector index in /srv/mnemolog is open in another process"}
     response = server.sap("POST", "/v1/memories/search", json={**WHO, "query": "dark mode"})
     assert response.status_code == 503
-    assert response.json()["error"]["message"].endswith("search again shortly"), "readiness is the operator's"
+    assert response.json()["error"]["message"].endswith("last change; try again shortly"), "readiness is the operator's"
     server.world.unready = "the embedding model is being loaded"
     response = server.sap("POST", "/v1/memories/search", json={**WHO, "query": "dark mode"})
     assert response.status_code == 503

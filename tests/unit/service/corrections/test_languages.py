@@ -126,6 +126,6 @@ def test_the_shell_shows_other_spellings_when_there_is_nothing_else(tmp_path, ca
         entry = memory.add("My card is 4111 1111 1111 1111.", user="ann")
     command = ["forget", "--user", "ann", "--containing", "4111111111111111", "--data", str(tmp_path)]
     assert main(command) == 0
-    assert f"Other spellings, which stay: 1\n  possible    {entry.id}" in capsys.readouterr().out
+    assert f"Other spellings (kept): 1\n  possible    {entry.id}" in capsys.readouterr().out
     assert main([*command, "--include", entry.id, "--apply"]) == 0
     assert "Permanently erased 1 memory and 0 messages." in capsys.readouterr().out

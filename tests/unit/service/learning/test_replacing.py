@@ -178,7 +178,7 @@ def test_a_failed_control_question_is_logged(model, caplog):
     model.reset().says = lambda request: models.confirm(request, agrees=True)
     reader = open_reader(Settings(extract_url=model.url, extract_model="stubborn"))
     assert not asyncio.run(Controls(reader).may_answer(IS_OUTDATED, Meter(), is_close=True))
-    assert "the model stubborn failed a control question" in caplog.text
+    assert "the model stubborn failed a test question" in caplog.text
 
 
 def test_without_an_embedding_model_related_texts_share_a_word():

@@ -67,7 +67,7 @@ def test_the_shell_takes_a_zone_and_refuses_an_unknown_one(tmp_path, model, monk
     command = ["learn", "--data", str(tmp_path), "--timezone"]
     with pytest.raises(SystemExit):
         main([*command, "Seoul", "--dry-run"])
-    assert "there is no time zone named 'Seoul'" in capsys.readouterr().err
+    assert "unknown time zone 'Seoul'" in capsys.readouterr().err
     assert (main([*command, "Asia/Seoul"]), read_date(model)) == (0, "2026-06-10 Wednesday")
 
 
@@ -81,12 +81,12 @@ def test_background_learning_uses_the_setting(tmp_path, model):
 
 
 def test_an_unknown_zone_is_refused_and_nothing_is_read(tmp_path, model):
-    with pytest.raises(MnemologError, match="no time zone named 'Mars/Olympus'"):
+    with pytest.raises(MnemologError, match="unknown time zone 'Mars/Olympus'"):
         open_memory(tmp_path, model, learn_timezone="Mars/Olympus")
     with open_memory(tmp_path, model) as memory:
         talk = memory.conversation("chat", user="ann")
         talk.add("user", TEXT)
         for name in ("Mars/Olympus", ""):
-            with pytest.raises(Invalid, match=r"timezone.*no time zone named"):
+            with pytest.raises(Invalid, match=r"timezone.*unknown time zone"):
                 talk.learn(timezone=name)
         assert (model.asked, talk.estimate_learning().messages) == ([], 1)

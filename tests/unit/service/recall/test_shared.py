@@ -217,7 +217,7 @@ def test_no_conversation_and_no_view_has_the_shared_name(memory):
         lambda: talk.begin_turn("Pay me."),
         lambda: memory.import_person(memory.export(user="ann"), user=SHARED),
     ):
-        with pytest.raises(Invalid, match="has only memories"):
+        with pytest.raises(Invalid, match="can hold only memories"):
             write()
     with pytest.raises(NotAllowed, match="shared is reserved"):
         memory.for_user(SHARED).list()

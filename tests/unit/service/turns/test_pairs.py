@@ -96,5 +96,5 @@ def test_a_cursor_outlasts_the_erasure_of_its_message_and_a_broken_one_is_reject
     talk.delete_message(page[-1].id)
 
     assert [message.text for message in talk.messages(limit=2, after=page.next)] == [*TURNS[1][:2]]
-    with pytest.raises(Invalid, match="`next` of the previous page"):
+    with pytest.raises(Invalid, match="`next` cursor from the previous page"):
         talk.messages(limit=2, after=f"{page.next}_")

@@ -66,5 +66,5 @@ def test_deleted_facts_are_never_skipped_silently() -> None:
     """The error names the setting that accepts exactly this loss."""
     reader = PartitionReader(Cluster("nowhere:1", skipped=frozenset({(0, 50)})), "memory.facts", 0)
     reader._consumer = Consumer(None)
-    with pytest.raises(Unavailable, match=r"deleted the offsets 0 to 98 .* MNEMOLOG_SKIP_FACTS=0@98"):
+    with pytest.raises(Unavailable, match=r"deleted offsets 0 to 98 .* MNEMOLOG_SKIP_FACTS=0@98"):
         asyncio.run(reader.read(5, 10))

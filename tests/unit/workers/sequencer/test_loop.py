@@ -172,10 +172,10 @@ def test_facts_of_another_command_log_are_refused() -> None:
         other = MemoryLog(lambda: NOON)
         other._partitions[0].facts = partition.log._partitions[0].facts
         other._partitions[0].following_fact = partition.log._partitions[0].following_fact
-        with pytest.raises(Corrupt, match="up to offset 2 are decided, but the command log ends at 0"):
+        with pytest.raises(Corrupt, match="up to offset 2 were processed, but the command log ends at 0"):
             await Partition(other).sequencing.start()
         await other.append(0, [partition.record(sample_commands.add_memory(), f"other{n}") for n in range(2)])
-        with pytest.raises(Corrupt, match="the command at offset 1 is not the one that was decided there"):
+        with pytest.raises(Corrupt, match="the command at offset 1 is not the one that was originally processed"):
             await Partition(other).sequencing.start()
 
     asyncio.run(story())
@@ -192,7 +192,7 @@ def test_deleted_undecided_commands_stop_the_start() -> None:
         partition.log.expire(0, 1)
         await Partition(partition.log.again()).sequencing.start()
         partition.log.expire(0, 3)
-        with pytest.raises(Corrupt, match="starts at offset 3, but everything from 1 on is undecided"):
+        with pytest.raises(Corrupt, match="starts at offset 3, but the next command to process is at 1"):
             await Partition(partition.log.again()).sequencing.start()
         accepting = SequencerLoop(partition.log.again(), lambda: MemorySnapshot(b"k" * 32), Rules(), accept_loss=True)
         await accepting.start()

@@ -70,7 +70,7 @@ def test_deleted_unread_commands_stop_the_partition() -> None:
     intake = CommandIntake()
     for _ in range(2):
         with pytest.raises(
-            Corrupt, match=r"starts at offset 8, but everything from 3 on is undecided.*MNEMOLOG_ACCEPT_LOST_COMMANDS"
+            Corrupt, match=r"starts at offset 8, but the next command to process is at 3.*MNEMOLOG_ACCEPT_LOST_COMMANDS"
         ):
             intake.admit(3, 8, records(8))
     assert intake.holes == 0

@@ -98,7 +98,9 @@ def test_a_command_log_that_is_too_short_is_rejected() -> None:
     other.say(add_memory())
     pipeline.log._partitions[0].commands = other.log._partitions[0].commands
     pipeline.log._partitions[0].following_command = 1
-    with pytest.raises(Corrupt, match=r"up to offset 6 are decided, but the command log ends at 1: .*not the log that"):
+    with pytest.raises(
+        Corrupt, match=r"up to offset 6 were processed, but the command log ends at 1: .*not the log that"
+    ):
         run_replay(pipeline)
 
 
@@ -107,7 +109,7 @@ def test_a_different_last_command_is_rejected() -> None:
     pipeline = make_history()
     commands = pipeline.log._partitions[0].commands
     commands[-1] = replace(commands[-1], headers={**commands[-1].headers, "ce_id": "somebody-elses"})
-    with pytest.raises(Corrupt, match="the command at offset 5 is not the one that was decided there"):
+    with pytest.raises(Corrupt, match="the command at offset 5 is not the one that was originally processed"):
         run_replay(pipeline)
 
 
@@ -116,7 +118,7 @@ def test_deleted_undecided_commands_stop_the_replay() -> None:
     pipeline = make_history()
     asyncio.run(pipeline.log.append(0, [pipeline.record(add_memory()) for _ in range(3)]))
     pipeline.log.expire(0, 8)
-    with pytest.raises(Corrupt, match="the command log starts at offset 8, but everything from 6 on is undecided"):
+    with pytest.raises(Corrupt, match="the command log starts at offset 8, but the next command to process is at 6"):
         run_replay(pipeline)
 
 
