@@ -149,4 +149,4 @@ def test_the_shortcut_help_lists_a_key_for_each_screen(tab: Tab) -> None:
     lines = tab.eval(
         "[...document.querySelectorAll('dialog dt')].map((one) => `${one.innerText} ${one.nextSibling.innerText}`)"
     )
-    assert {"g p people", "g l log", "g e erasures", "g s system"} <= {" ".join(line.split()) for line in lines}
+    assert {"g p users", "g l log", "g e erasures", "g s system"} <= {" ".join(line.split()) for line in lines}

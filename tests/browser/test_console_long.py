@@ -76,7 +76,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
         small.killed()
     erasing.see("trying again")
     small.again()
-    erasing.see("Nothing is left of this person", 60)
+    erasing.see("Nothing is left of this user", 60)
     browser.ask("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
     erasing.click("Download the receipt", "button")
     erasing.see("mnemolog-verify receipt")
@@ -88,7 +88,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     assert "requested by operator/console" in said
     assert not [name for name in ('"ann"', str(small.folder)) if name in paper.read_text()]
     looking.ask("Page.bringToFront")  # a hidden page holds no connection
-    looking.see("Nothing is stored about this person.")
+    looking.see("Nothing is stored about this user.")
     assert "Ann knows" not in looking.text()
 
 
@@ -130,7 +130,7 @@ def test_ten_thousand_people_are_listed_and_the_live_log_misses_nothing_of_a_bur
     with ThreadPoolExecutor(16) as threads:
         list(threads.map(meet, range(PEOPLE)))
         opened = browser.tab(small.link())
-        opened.see(f"{PEOPLE:,} people", 60)
+        opened.see(f"{PEOPLE:,} users", 60)
         opened.go(f"{small.server.url}/console#/person/{quote('person 00042')}")
         opened.see("Conversations 1")
         opened.go(f"{small.server.url}/console#/log")

@@ -300,6 +300,6 @@ def test_an_erased_person_is_listed_once(tab, memory, house):
         until(lambda: auditor.send(list_erasures).count("owner") >= 2)
         kinds = auditor.send(list_erasures)
     visit(tab, "erasures")
-    assert (tab.text().count("A person"), "One agent" in tab.text()) == (kinds.count("person"), False)
+    assert (tab.text().count("A user"), "One agent" in tab.text()) == (kinds.count("person"), False)
     tab.click("By agent")
     tab.see("One agent")

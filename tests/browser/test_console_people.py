@@ -49,7 +49,7 @@ def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -
     tab.see("two lines")
     tab.press_on("document.getElementById('filter')")
     tab.write("josé")
-    tab.see("1 of 3 people")
+    tab.see("1 of 3 users")
     for name, shown, keys in ((_ACCENT, _ACCENT, "José"), ("two\nlines", "two lines", "two lines")):
         tab.go(f"{office.server.url}/console#/person/{quote(name, safe='')}")
         tab.until(f"document.querySelector('h1').innerText === {json.dumps(shown)}")
@@ -122,7 +122,7 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     wrote(agent, "POST", "/memories", user="memories.gus", text="Likes jazz.")
     tab.go(f"{office.server.url}/console#/person/bob")
     tab.click("Erase…")
-    tab.see("This person is under a legal hold")
+    tab.see("This user is under a legal hold")
     assert tab.eval("document.querySelector('dialog .main').disabled")
     tab.go(f"{office.server.url}/console#/person/gus")
     tab.see("Gus likes tea.")
@@ -136,7 +136,7 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     tab.see("Not erased yet")
     tab.see("message in another")
     assert person.delete("/people/bob/hold").is_success
-    tab.see("Nothing is left of this person", 90)
+    tab.see("Nothing is left of this user", 90)
     person.close()
 
 

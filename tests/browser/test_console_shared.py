@@ -41,8 +41,8 @@ def test_a_wrong_version_leads_to_the_people_who_were_told_it_and_to_its_undo(ta
     tab.see("given version 2 · to cem")
 
     tab.click("Who was told?", ".story .changed button")
-    tab.see("Told to 53 people")
-    tab.see("It has reached 54 answers to 54 people.")
+    tab.see("Told to 53 users")
+    tab.see("It has reached 54 answers to 54 users.")
     assert "person-9" not in tab.eval("document.querySelector('dialog section').innerText")
     tab.click("Show all 53", "dialog section p button")
     assert "person-9" in tab.eval("document.querySelector('dialog section').innerText")

@@ -111,8 +111,8 @@ function renderGuess(owner, items, query) {
       "The agent did not record what it was given, so this is a guess. It may have searched with other words or a filter, or not at all.",
     ),
     query
-      ? h("section", h("h3", "The person’s last message"), h("p", userText(shorten(query))))
-      : h("p", "The person had not said anything yet."),
+      ? h("section", h("h3", "The user’s last message"), h("p", userText(shorten(query))))
+      : h("p", "The user had not said anything yet."),
     query &&
       renderSection("What a search for it would have found then", rows.length ? rows : [h("li.quiet", "No memories.")]),
     h("p.quiet.small", "To record it: ", h("code", 'talk.add("assistant", answer, given=context)')),

@@ -79,7 +79,7 @@ export const navigate = (path, more) => {
 };
 
 const PLACES = [
-  ["people", "People"],
+  ["people", "Users"],
   ["log", "Log"],
   ["erasures", "Erasures"],
   ["system", "System"],
@@ -185,7 +185,7 @@ function showShortcuts() {
     ["[  ]", "previous, next change in time"],
     ["n", "back to now"],
     ["Esc", "close details"],
-    ["g p", "people"],
+    ["g p", "users"],
     ["g l", "log"],
     ["g e", "erasures"],
     ["g s", "system"],

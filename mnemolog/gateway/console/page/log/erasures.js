@@ -11,7 +11,7 @@ const PAUSE = 1000,
     session: ["deleted session", "deleted sessions"],
     space: ["deleted memory space", "deleted memory spaces"],
     memory: ["memory", "memories"],
-    owner: ["agent's memory of a person", "agents' memories of people"],
+    owner: ["agent's memory of a user", "agents' memories of users"],
   };
 const DELAYS = { hold: "Waiting for a legal hold to be released.", lag: "Waiting for earlier writes to be processed." };
 
@@ -46,7 +46,7 @@ export async function showErasures() {
     "details",
     { hidden: true, open: !found.items.some(({ kind }) => kind === "person") },
     h("summary", "By agent"),
-    h("p.quiet.small", "Each of these erased one agent’s data of a person, alone or as a step of erasing the person."),
+    h("p.quiet.small", "Each of these erased one agent’s data of a user, alone or as a step of erasing the user."),
     parts,
   );
   function append(erasures) {
@@ -118,7 +118,7 @@ export async function showErasures() {
 }
 
 function renderErasure(one) {
-  const what = one.kind === "person" ? "A person" : "One agent’s data of a person",
+  const what = one.kind === "person" ? "A user" : "One agent’s data of a user",
     size = one.things === null ? "" : `${plural(one.things, "record")}, `;
   return h(
     "li",

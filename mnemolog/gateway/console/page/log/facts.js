@@ -105,7 +105,7 @@ export function showFact(entry) {
         ["What", `${entry.what}, version ${entry.version}`],
         ["When", formatTime(at, "full")],
         ["By", entry.actor],
-        ["Person", entry.invokerID && userText(entry.invokerID)],
+        ["User", entry.invokerID && userText(entry.invokerID)],
         ["Agent", entry.agentID && userText(entry.agentID)],
         ["Position", h("span.mono", entry.position)],
         ["Stream", h("button.link.mono", { onclick: () => copyText(entry.stream, "Name") }, entry.stream)],

@@ -34,7 +34,7 @@ export async function showLog(kind = "") {
     id: "filter",
     value: route.q,
     maxlength: 200,
-    placeholder: "Words, a person, an agent, an id",
+    placeholder: "Words, a user, an agent, an id",
     "aria-label": "Filter the log",
     oninput: () => {
       clearTimeout(filter.timer);
@@ -87,7 +87,7 @@ export async function showLog(kind = "") {
       : [formatTime(time, "day"), h("span.wide-only", ` ${formatTime(time, "clock")}`)];
   const table = createTable(
     "log",
-    [h("span", "When"), h("span", "What"), h("span", "Person"), h("span", "Text"), h("span.opt", "By")],
+    [h("span", "When"), h("span", "What"), h("span", "User"), h("span", "Text"), h("span.opt", "By")],
     rows,
     (entry) => [
       h("span.num.quiet", { title: formatTime(Date.parse(entry.time), "full") }, when(Date.parse(entry.time))),

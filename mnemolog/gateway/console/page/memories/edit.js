@@ -26,7 +26,7 @@ export function addMemory({ user = session.user, agent = "assistant" } = {}) {
   let key = makeIdempotencyKey();
   const content = [
     h("h2", "Add a memory", user && [" about ", userText(user)]),
-    !user && renderField("Person", fields.user),
+    !user && renderField("User", fields.user),
     renderField("Text", fields.text),
     renderField("Agent that gets it", fields.agent),
     h("label", fields.pinned, " Pin it, so that it is in every context"),

@@ -23,7 +23,7 @@ const SHOWN_ITEMS = 200;
 
 const requestPlan = (body) => request("forget/preview", { method: "POST", body });
 const renderFinal = () => h("p.quiet.small", "This cannot be undone.");
-const renderHold = (held) => held && h("p.note.then", "A legal hold keeps all of this person’s data.");
+const renderHold = (held) => held && h("p.note.then", "A legal hold keeps all of this user’s data.");
 
 function describeCounts({ memories, messages }) {
   const counts = [memories && plural(memories, "memory", "memories"), messages && plural(messages, "message")];

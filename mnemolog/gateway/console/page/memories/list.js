@@ -34,7 +34,7 @@ export function renderMemories(owner, memories) {
     !memories.length &&
       h(
         "p.empty",
-        route.at === null ? "This agent has no memories of this person." : "There were no memories at that time.",
+        route.at === null ? "This agent has no memories of this user." : "There were no memories at that time.",
       ),
     renderList(
       renderGroup("Changed since", changed),
@@ -48,7 +48,7 @@ export function renderMemories(owner, memories) {
       ),
       route.at !== null &&
         owner.erasedNearby > 0 &&
-        renderHeading(`${plural(owner.erasedNearby, "erased record")} may have belonged to this person.`),
+        renderHeading(`${plural(owner.erasedNearby, "erased record")} may have belonged to this user.`),
     ),
   ];
 }

@@ -175,7 +175,7 @@ async function showPreview(dialog, selection) {
 function renderReach(answers) {
   const given = new Set(answers.map(({ user }) => user));
   const told = [...new Set(answers.filter(({ echo }) => echo).map(({ user }) => user))].sort();
-  const countPeople = (count) => plural(count, "person", "people");
+  const countPeople = (count) => plural(count, "user", "users");
   return h(
     "section",
     h("h3", `Told to ${countPeople(told.length)}`),

@@ -41,7 +41,7 @@ export function erasePerson(user) {
       0,
       [
         blocked
-          ? h("p.note.bad", "This person is under a legal hold. Nothing can be erased until it is released.")
+          ? h("p.note.bad", "This user is under a legal hold. Nothing can be erased until it is released.")
           : renderHeld(held),
         h("p", found.agents > 1 ? `This erases, across ${found.agents} agents:` : "This erases:"),
         renderCounts(counts),
@@ -109,7 +109,7 @@ export function erasePerson(user) {
     );
     const similar = h("div", renderSimilar(result.similar), renderSpeech(result.spoke_in));
     if (!hasRight("auditor")) {
-      fill(status, kept || h("p", "This person’s data can no longer be read or found."), similar, hint);
+      fill(status, kept || h("p", "This user’s data can no longer be read or found."), similar, hint);
       return;
     }
     const draw = (progress) =>
@@ -123,8 +123,8 @@ export function erasePerson(user) {
           { role: "status" },
           h("span.sign.tiny.inline", { "aria-hidden": "true" }, "✓"),
           result.spoke_in.length
-            ? "This person’s own data is gone from the log, the views and the files."
-            : "Nothing is left of this person in the log, the views or the files.",
+            ? "This user’s own data is gone from the log, the views and the files."
+            : "Nothing is left of this user in the log, the views or the files.",
         ),
         similar,
         renderProperties([["Erasure", h("code", result.id)]]),
@@ -170,7 +170,7 @@ const renderHeld = (users) =>
     "p.note.then",
     "Under a legal hold: ",
     renderNames(users),
-    ". What this person shares with them stays until that hold is released.",
+    ". What this user shares with them stays until that hold is released.",
   );
 const renderSimilar = (users) =>
   users.length > 0 &&
@@ -184,7 +184,7 @@ const renderSpeech = (conversations) =>
   conversations.length > 0 &&
   h(
     "p.note.then",
-    "A speaker of this name also has messages in other people’s conversations, which are not included: ",
+    "A speaker of this name also has messages in other users’ conversations, which are not included: ",
     conversations.map(({ user, agent, conversation }, n) => [
       n > 0 && ", ",
       h(

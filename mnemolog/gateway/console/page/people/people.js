@@ -33,7 +33,7 @@ export async function showPeople() {
     when = new Map(),
     audits = hasRight("auditor");
   const heads = [
-    h("span", "Person"),
+    h("span", "User"),
     audits && h("span.right", "Changed"),
     h("span.right", "Memories"),
     h("span.right", "Messages"),
@@ -59,7 +59,7 @@ export async function showPeople() {
     type: "search",
     id: "filter",
     placeholder: "Part of a name",
-    "aria-label": "Find a person",
+    "aria-label": "Find a user",
     oninput: () => narrow(),
     onkeydown: (event) => {
       if (event.key === "Enter" && first) navigate(["person", first], { at: null });
@@ -71,13 +71,13 @@ export async function showPeople() {
     h("p", "Nobody has that name."),
     h(
       "p.small",
-      "Names are compared as agents wrote them: an e-mail address, a number, a login. Erased people are not listed.",
+      "Names are compared as agents wrote them: an e-mail address, a number, a login. Erased users are not listed.",
     ),
   );
   function narrow() {
     const wanted = normalizeName(filter.value).toLowerCase(),
       found = wanted ? rows.filter((one) => normalizeName(one.user).toLowerCase().includes(wanted)) : rows;
-    count.textContent = `${wanted ? `${found.length.toLocaleString("en")} of ` : ""}${plural(rows.length, "person", "people")}${more ? ", loading more" : ""}`;
+    count.textContent = `${wanted ? `${found.length.toLocaleString("en")} of ` : ""}${plural(rows.length, "user", "users")}${more ? ", loading more" : ""}`;
     first = wanted && found[0]?.user;
     table.whole.classList.toggle("no-spaces", !rows.some(({ spaces, sessions }) => spaces || sessions));
     table.set(found);
@@ -87,7 +87,7 @@ export async function showPeople() {
       "div.head",
       h(
         "div.title",
-        h("h1", "People"),
+        h("h1", "Users"),
         count,
         h("span.gap"),
         h("button.little", { onclick: () => addMemory() }, "Add memory…"),

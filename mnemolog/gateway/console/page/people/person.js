@@ -32,7 +32,7 @@ export async function showPerson(user, agent, requestedTab) {
   }
   const tab = requestedTab ?? chooseTab(owner);
   const time = h("div");
-  const tabBar = h("nav.tabs", { "aria-label": "About this person" });
+  const tabBar = h("nav.tabs", { "aria-label": "About this user" });
   const area = h("div");
   const title = renderTitle(owner, watchOwner(owner, cursor));
   if (!owner.agent) {

@@ -17,12 +17,12 @@ export function showUnknownPerson(name) {
     h(
       "div.empty",
       { role: "status" },
-      h("p", "Nothing is stored about this person."),
+      h("p", "Nothing is stored about this user."),
       h(
         "p.small",
         "Either nothing ever was, or it has been erased. The log does not keep the name of somebody who was erased, so it cannot tell which.",
       ),
-      h("a.button", { href: makeLink(["people"], { at: null }) }, "All people"),
+      h("a.button", { href: makeLink(["people"], { at: null }) }, "All users"),
     ),
   );
 }
