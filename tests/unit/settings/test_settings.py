@@ -58,8 +58,8 @@ def test_options_override_variables_and_variables_override_the_file(
     ("variable", "value", "needs"),
     [
         ("MNEMOLOG_PORT", "eighty", "a whole number, not 'eighty'"),
-        ("MNEMOLOG_PORT", "65536", "0 to 65535, not 65536"),
-        ("MNEMOLOG_PORT", "-1", "0 to 65535, not -1"),
+        ("MNEMOLOG_PORT", "65536", "between 0 and 65535, not 65536"),
+        ("MNEMOLOG_PORT", "-1", "between 0 and 65535, not -1"),
         ("MNEMOLOG_NO_AUTH", "maybe", "true or false, not 'maybe'"),
         ("MNEMOLOG_NEVER", "", "true or false, not ''"),
         ("MNEMOLOG_WRITE_WAIT", "long", "a number of seconds, not 'long'"),
@@ -291,8 +291,14 @@ def test_every_secret_is_a_setting_that_is_not_printed() -> None:
             "MNEMOLOG_REDIS_CA: the connection is not encrypted, because MNEMOLOG_REDIS is not rediss://",
         ),
         ({"redis": "tcp://x"}, "MNEMOLOG_REDIS must be a Redis URL"),
-        ({"redis": "rediss://x/0?ssl_cert_reqs=none"}, "the option ssl_cert_reqs in the URL would override"),
-        ({"redis": "rediss://a:b@x", "redis_user": "c"}, "MNEMOLOG_REDIS contains a user or a password, and"),
+        (
+            {"redis": "rediss://x/0?ssl_cert_reqs=none"},
+            "the option ssl_cert_reqs in the URL would override mnemolog's TLS settings",
+        ),
+        (
+            {"redis": "rediss://a:b@x", "redis_user": "c"},
+            "MNEMOLOG_REDIS contains a user or a password, and MNEMOLOG_REDIS_USER",
+        ),
         ({"qdrant": "http://x", "qdrant_ca": "ca.pem"}, "MNEMOLOG_QDRANT_CA: the connection is not encrypted"),
     ],
 )
