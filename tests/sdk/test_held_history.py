@@ -115,7 +115,7 @@ def test_a_first_turn_can_be_discarded_and_reinstated(memory, talk):
     assert list_live_texts(talk) == ["Tea?", "Green."]
 
 
-def test_the_programs_own_receipt_shows_an_erasure_and_takes_the_unstored_replies_along(talk):
+def test_the_programs_own_receipt_reveals_an_erasure_that_covers_unstored_replies(talk):
     question, answer, *later = hold("My password is hunter2.", "hunter2 it is.", "Tea?")
     history = [{**question, "was_stored": True}, call_tool("c1", secret="hunter2"), answer, *later]
     assert sync(talk, history) == ["gone", "gone", "gone", "unknown"]

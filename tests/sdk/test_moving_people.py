@@ -155,7 +155,7 @@ def test_an_import_forges_nothing_beyond_the_rights_of_its_caller(open_place):
 
 
 @pytest.mark.parametrize("extraction", ["due", "done"])
-def test_an_extraction_stays_due_or_done(small_server, tenant, extraction):
+def test_an_import_keeps_an_extraction_due_or_done(small_server, tenant, extraction):
     strategy = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
     event = {"sequence": 3, "body": {"content": "Hello"}, "type": "message", "emitter": {"type": "user", "id": "ann"}}
     session = {"id": "b", "space": "a", "participants": ["ann"], "lifecycle_strategies": [strategy], "events": [event]}

@@ -101,7 +101,7 @@ app.main()
 
 
 def test_a_table_counts_each_fact_once_across_a_restart_and_a_failure(kafka, tmp_path):
-    """Beside the guide's agent. Neither gets a tombstone or a stray record."""
+    """The counting agent runs beside the guide's agent. Neither gets a tombstone or a stray record."""
     cluster = kafka.topics(1)
     _, program = read_programs("kafka/consuming.md")
     address = f'"{cluster.prefix}memory-copy", {cluster.servers!r}, topic_prefix={cluster.prefix!r}'

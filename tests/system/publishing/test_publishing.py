@@ -1,4 +1,4 @@
-"""Publishing to a real Kafka: nothing lost, nothing doubled, whatever happens to the broker, whoever else publishes."""
+"""Publishing to a real Kafka: no command is lost or duplicated, despite broker failures and other publishers."""
 
 from __future__ import annotations
 
@@ -55,37 +55,37 @@ def cluster(kafka: Kafka) -> Cluster:
 
 @pytest.fixture
 def deciding(cluster: Cluster, tmp_path: Path) -> Iterator[Deciding]:
-    """Run their sequencers."""
+    """Run the cluster's sequencers."""
     with Deciding(cluster, tmp_path) as running:
         yield running
 
 
-def publisher(cluster: Cluster, **options: Any) -> Publisher:
+def open_publisher(cluster: Cluster, **options: Any) -> Publisher:
     """Return a publisher to a cluster."""
     return Publisher(
         cluster.servers, **{"tenant": "acme", "actor": "agent/x", "topic_prefix": cluster.prefix, **options}
     )
 
 
-def made(outcome: Outcome) -> str:
-    """Return the id of what a command has made."""
+def get_subject(outcome: Outcome) -> str:
+    """Return the id of the item that an accepted command created."""
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0].subject
 
 
-def session(agent: Publisher) -> InSession:
-    """Open a space and a session in it; return how events name it."""
-    space = made(agent.outcome(agent.create_space(user="u"), WAIT))
-    opened = made(agent.outcome(agent.create_session(user="u", space_id=space, participant="u"), WAIT))
+def open_session(agent: Publisher) -> InSession:
+    """Create a space with a session; return the arguments that `append_events` needs for it."""
+    space = get_subject(agent.outcome(agent.create_space(user="u"), WAIT))
+    opened = get_subject(agent.outcome(agent.create_session(user="u", space_id=space, participant="u"), WAIT))
     return {"user": "u", "space_id": space, "session_id": opened}
 
 
-def said_once(agent: Publisher, content: str) -> Receipt:
-    """Publish a memory with the one key."""
+def publish_with_fixed_key(agent: Publisher, content: str) -> Receipt:
+    """Publish a memory, always with the same idempotency key."""
     return agent.add_memory(agent="a", invoker="i", content=content, key="k")
 
 
-def said(number: int) -> list[dict[str, Any]]:
+def make_events(number: int) -> list[dict[str, Any]]:
     """Return one event."""
     return [{"body": {"content": f"number {number}"}, "emitter": {"type": "user", "id": "u"}}]
 
@@ -93,31 +93,31 @@ def said(number: int) -> list[dict[str, Any]]:
 @pytest.mark.usefixtures("deciding")
 def test_guarantee_1_many_commands_of_one_agent_are_numbered_without_a_gap(cluster: Cluster) -> None:
     """Every outcome is read, at the offset of its receipt; sequence ids are 0, 1, 2 … in the order of publishing."""
-    with publisher(cluster) as agent:
-        where = session(agent)
-        receipts = [agent.append_events(**where, events=said(n)) for n in range(COMMANDS)]
+    with open_publisher(cluster) as agent:
+        where = open_session(agent)
+        receipts = [agent.append_events(**where, events=make_events(n)) for n in range(COMMANDS)]
         outcomes = agent.outcomes(receipts, WAIT)
-    assert [made(outcome) for outcome in outcomes] == [f"event/{n}" for n in range(COMMANDS)]
+    assert [get_subject(outcome) for outcome in outcomes] == [f"event/{n}" for n in range(COMMANDS)]
     assert [outcome.source and outcome.source.offset for outcome in outcomes] == [r.offset for r in receipts]
     assert [outcome.command for outcome in outcomes] == [receipt.id for receipt in receipts]
 
 
 def test_guarantee_3_a_key_used_twice_is_one_command(cluster: Cluster, deciding: Deciding) -> None:
-    """By two publishers; each hears his own outcome: the acceptance, the same again, and a refusal for another text."""
-    with publisher(cluster) as one, publisher(cluster) as other:
-        first, again = said_once(one, "x"), said_once(other, "x")
+    """Two publishers use one key. The same text gets the first acceptance, and a different text is rejected."""
+    with open_publisher(cluster) as one, open_publisher(cluster) as other:
+        first, again = publish_with_fixed_key(one, "x"), publish_with_fixed_key(other, "x")
         accepted = [one.outcome(first, WAIT), other.outcome(again, WAIT)]
-        refused = other.outcome(said_once(other, "y"), WAIT)
+        refused = other.outcome(publish_with_fixed_key(other, "y"), WAIT)
     assert first.id == again.id
-    assert len({made(outcome) for outcome in accepted}) == 1
+    assert len({get_subject(outcome) for outcome in accepted}) == 1
     assert {o.result.repeated for o in accepted if isinstance(o.result, Accepted)} == {False, True}
     assert isinstance(refused.result, Rejected)
     assert refused.result.reason is Reason.KEY_REUSED
     assert len(deciding.facts()) == 1
 
 
-def test_a_missing_topic_is_named_and_never_made(kafka: Kafka) -> None:
-    """The error says how to make it; the cluster is as it was."""
+def test_a_missing_topic_is_reported_and_not_created(kafka: Kafka) -> None:
+    """The error says how to create the topic."""
     with pytest.raises(
         TopicMissing, match=r"topic nobody-made-this.memory.commands does not exist .* `mnemolog topics create`"
     ):
@@ -128,7 +128,7 @@ def test_a_missing_topic_is_named_and_never_made(kafka: Kafka) -> None:
 
 
 def test_publishing_works_without_access_to_the_outcome_topic(kafka: Kafka) -> None:
-    """Without a topic to hear, commands are taken, and only asking for an outcome is refused."""
+    """Commands are still stored. Only asking for an outcome fails."""
     prefix = f"deaf{uuid.uuid4().hex[:8]}."
     topic = {prefix + "memory.commands": {"cleanup.policy": "delete"}}
     asyncio.run(kafka._create([NewTopic(name, 2, 1, None, settings) for name, settings in topic.items()]))
@@ -140,15 +140,15 @@ def test_publishing_works_without_access_to_the_outcome_topic(kafka: Kafka) -> N
 
 
 def test_a_partition_count_that_is_not_a_power_of_two_is_rejected(kafka: Kafka) -> None:
-    """Three partitions are none that a slot can be computed for."""
+    """Slots cannot be divided evenly among three partitions."""
     made_by_hand = {"memory.commands": {"cleanup.policy": "delete"}}
     cluster = kafka.topics(1, made_by_hand)
-    asyncio.run(_widened(cluster))
+    asyncio.run(_grow_to_three_partitions(cluster))
     with pytest.raises(TopicMissing, match="power of two"):
-        publisher(cluster)
+        open_publisher(cluster)
 
 
-async def _widened(cluster: Cluster) -> None:
+async def _grow_to_three_partitions(cluster: Cluster) -> None:
     admin = AIOKafkaAdminClient(bootstrap_servers=cluster.servers)
     await admin.start()
     await admin.create_partitions({cluster.topic("memory.commands"): NewPartitions(3)})
@@ -156,8 +156,8 @@ async def _widened(cluster: Cluster) -> None:
 
 
 def test_waiting_for_an_outcome_without_a_sequencer_raises_late(cluster: Cluster) -> None:
-    """Without a sequencer, the command is in the log, and its outcome is not there; the error says what to look at."""
-    with publisher(cluster) as agent:
+    """The command is stored but never decided, and the error says what to check."""
+    with open_publisher(cluster) as agent:
         receipt = agent.add_memory(agent="a", invoker="i", content="x")
         assert receipt.offset == 0
         with pytest.raises(Late, match=r"check that .* a sequencer (is|are) running"):
@@ -170,8 +170,8 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
     yield from mortal(tmp_path / "kafka")
 
 
-def test_guarantee_2_a_broker_restart_in_the_middle_loses_and_doubles_nothing(broker: Broker, tmp_path: Path) -> None:
-    """Killed and started again under a publisher that goes on: each command has its event exactly once, in order."""
+def test_guarantee_2_a_broker_restart_neither_loses_nor_duplicates_a_command(broker: Broker, tmp_path: Path) -> None:
+    """The broker is killed and restarted during publishing. Each command creates one event, in order."""
     cluster = replace(Kafka(broker.servers, broker).topics(2), poll=0.02, fetch_wait=20)
     restarted = threading.Event()
 
@@ -183,34 +183,34 @@ def test_guarantee_2_a_broker_restart_in_the_middle_loses_and_doubles_nothing(br
             restarted.set()
 
     (tmp_path / "state").mkdir()
-    patient = {"delivery_timeout_ms": 400_000}
-    with Deciding(cluster, tmp_path / "state") as deciding, publisher(cluster, **patient) as agent:
-        where = session(agent)
-        receipts = [agent.append_events(**where, events=said(n)) for n in range(300)]
+    long_timeout = {"delivery_timeout_ms": 400_000}  # Outlasts the restart, even on a busy machine.
+    with Deciding(cluster, tmp_path / "state") as deciding, open_publisher(cluster, **long_timeout) as agent:
+        where = open_session(agent)
+        receipts = [agent.append_events(**where, events=make_events(n)) for n in range(300)]
         killing = threading.Thread(target=restart)
         killing.start()
         number = 300
         while not restarted.is_set() or number < 600:
-            receipts.append(agent.append_events(**where, events=said(number)))
+            receipts.append(agent.append_events(**where, events=make_events(number)))
             number += 1
             if number > 600:
                 restarted.wait(0.02)
         killing.join()
         outcomes = agent.outcomes(receipts, WAIT)
-        assert [made(outcome) for outcome in outcomes] == [f"event/{n}" for n in range(number)]
+        assert [get_subject(outcome) for outcome in outcomes] == [f"event/{n}" for n in range(number)]
         contents = [json.loads(f.value or b"")["body"] for f in deciding.facts() if "event-appended" in str(f.headers)]
     assert [body["body"]["content"] for body in contents] == [f"number {n}" for n in range(number)]
 
 
 def test_a_publisher_recovers_after_a_delivery_timeout(broker: Broker) -> None:
-    """What waited is named, the newest too, and nobody waits for ever; what is published later is taken."""
+    """While the broker is frozen, every pending command fails instead of hanging. Later commands succeed."""
     cluster = Kafka(broker.servers, broker).topics(1)
     assert broker.pid
-    with publisher(cluster, delivery_timeout_ms=4_000, request_timeout_ms=1_000) as agent:
-        assert said_once(agent, "x").offset == 0
+    with open_publisher(cluster, delivery_timeout_ms=4_000, request_timeout_ms=1_000) as agent:
+        assert publish_with_fixed_key(agent, "x").offset == 0
         os.kill(broker.pid, signal.SIGSTOP)
         older = agent.add_memory(agent="a", invoker="i", content="sent, and not answered")
-        assert not older.answer.settled(3)
+        assert not older.answer.settled(3)  # Past the request timeout, but within the delivery timeout.
         newer = agent.add_memory(agent="a", invoker="i", content="not even sent")
         with pytest.raises(Away, match="safe to publish it again with the same key"):
             newer.placed()
@@ -218,13 +218,13 @@ def test_a_publisher_recovers_after_a_delivery_timeout(broker: Broker) -> None:
             agent.flush()
         assert error.value.receipts == (older, newer)
         os.kill(broker.pid, signal.SIGCONT)
-        assert said_once(agent, "x").offset > 0
+        assert publish_with_fixed_key(agent, "x").offset > 0
 
 
 def test_an_oversized_command_fails_without_blocking_the_next(kafka: Kafka) -> None:
-    """It alone is too large; the next one is taken."""
+    """The topic allows 2,000 bytes, which only the first command exceeds."""
     cluster = kafka.topics(1, {"memory.commands": {"cleanup.policy": "delete", "max.message.bytes": "2000"}})
-    with publisher(cluster) as agent:
+    with open_publisher(cluster) as agent:
         with pytest.raises(TooLarge, match=r"max\.message\.bytes"):
             agent.add_memory(agent="a", invoker="i", content="x" * 5_000).placed()
         assert agent.add_memory(agent="a", invoker="i", content="x").offset == 0
@@ -233,25 +233,25 @@ def test_an_oversized_command_fails_without_blocking_the_next(kafka: Kafka) -> N
 
 
 def test_guarantee_10_fuzzed_records_each_get_an_outcome_or_a_dead_letter(cluster: Cluster, tmp_path: Path) -> None:
-    """Random and mutated records, seeded: the partitions move on, no sequencer dies, and what is sound is accepted."""
-    several = list(fuzz.records(20_261_121, FUZZED, cluster.partitions))
+    """Random and mutated records stop no partition or sequencer, and the valid ones are accepted."""
+    fuzzed = list(fuzz.records(20_261_121, FUZZED, cluster.partitions))
     producer = KafkaProducer(bootstrap_servers=cluster.servers, linger_ms=5, max_request_size=4 << 20)
-    sent = [producer.send(cluster.topic("memory.commands"), r.value, r.key, r.headers, r.partition) for r in several]
+    sent = [producer.send(cluster.topic("memory.commands"), r.value, r.key, r.headers, r.partition) for r in fuzzed]
     producer.flush()
     placed = {(answer.get().partition, answer.get().offset) for answer in sent}
     producer.close()
-    with Deciding(cluster, tmp_path) as deciding, publisher(cluster) as agent:
-        for number in range(64):  # one in each partition at least, behind all of the others
-            assert made(agent.outcome(agent.add_memory(agent=f"a{number}", invoker="i", content="x"), WAIT))
+    with Deciding(cluster, tmp_path) as deciding, open_publisher(cluster) as agent:
+        for number in range(64):  # Enough agents to put a command behind the fuzzed records of every partition.
+            assert get_subject(agent.outcome(agent.add_memory(agent=f"a{number}", invoker="i", content="x"), WAIT))
         facts = deciding.facts()
-    outcomes = read(cluster, "memory.outcomes")
-    named = Counter(fuzz.ids(several))
-    told = Counter(key for key, _ in outcomes)
-    assert {identifier: told[identifier] for identifier in named} == named
-    letters = {key.rpartition("@") for key, _ in read(cluster, "memory.dead-letters")}
+    outcomes = read_topic(cluster, "memory.outcomes")
+    named = Counter(fuzz.ids(fuzzed))
+    outcome_counts = Counter(key for key, _ in outcomes)
+    assert {identifier: outcome_counts[identifier] for identifier in named} == named
+    letters = {key.rpartition("@") for key, _ in read_topic(cluster, "memory.dead-letters")}
     dead = {(int(topic.rpartition("@")[2]), int(position.partition(":")[2])) for topic, _, position in letters}
-    silent = [r for r in several if not r.named]
-    assert len(dead) >= len(silent) > 0
+    without_id = [r for r in fuzzed if not r.named]
+    assert len(dead) >= len(without_id) > 0
     assert dead <= placed
     accepted = {json.loads(value)["source"] for key, value in outcomes if json.loads(value)["status"] == "accepted"}
     assert len(accepted) > 64
@@ -260,7 +260,7 @@ def test_guarantee_10_fuzzed_records_each_get_an_outcome_or_a_dead_letter(cluste
     )
 
 
-def read(cluster: Cluster, topic: str) -> list[tuple[str, bytes]]:
+def read_topic(cluster: Cluster, topic: str) -> list[tuple[str, bytes]]:
     """Return key and value of every committed record of a topic, with kafka-python."""
     consumer = KafkaConsumer(
         bootstrap_servers=cluster.servers, isolation_level="read_committed", auto_offset_reset="earliest"
@@ -276,42 +276,42 @@ def read(cluster: Cluster, topic: str) -> list[tuple[str, bytes]]:
     return found
 
 
-def test_a_publisher_that_uses_transactions_does_not_disturb(cluster: Cluster, tmp_path: Path) -> None:
-    """Committed ones are decided, aborted ones never; one left open holds its partition no longer than its timeout."""
+def test_only_committed_transactions_of_a_producer_are_decided(cluster: Cluster, tmp_path: Path) -> None:
+    """An aborted transaction is skipped. One that is left open blocks its partition only until its timeout."""
     foreign = KafkaProducer(
         bootstrap_servers=cluster.servers, transactional_id=f"{cluster.prefix}foreign", transaction_timeout_ms=3_000
     )
     foreign.init_transactions()
-    spoken = [envelope(sample_commands.add_memory(f"text {n}", agent="a")) for n in range(12)]
+    envelopes = [envelope(sample_commands.add_memory(f"text {n}", agent="a")) for n in range(12)]
 
     def send(numbers: range) -> None:
         foreign.begin_transaction()
         for number in numbers:
-            record, one = encode_command(spoken[number]), spoken[number]
+            record, one = encode_command(envelopes[number]), envelopes[number]
             headers = [(name, text.encode()) for name, text in record.headers.items()]
             where = partition_of(one.slot, cluster.partitions)
             foreign.send(cluster.topic("memory.commands"), record.value, record.key.encode(), headers, where)
         foreign.flush()
 
-    with Deciding(cluster, tmp_path) as deciding, publisher(cluster) as agent:
+    with Deciding(cluster, tmp_path) as deciding, open_publisher(cluster) as agent:
         send(range(4))
         foreign.commit_transaction()
         send(range(4, 8))
         foreign.abort_transaction()
-        send(range(8, 12))  # and never ends it: the broker aborts it when its timeout is over
+        send(range(8, 12))  # Left open, so the broker aborts it after its timeout.
         last = agent.add_memory(agent="a", invoker="ann", content="behind all of them")
-        assert made(agent.outcome(last, WAIT))
+        assert get_subject(agent.outcome(last, WAIT))
         decided = [fact.headers["command"] for fact in deciding.facts()]
     foreign.close(timeout=1)
-    assert decided == [*(one.id for one in spoken[:4]), last.id]
-    assert deciding.holes >= 8
+    assert decided == [*(one.id for one in envelopes[:4]), last.id]
+    assert deciding.holes >= 8  # The records of the two aborted transactions.
 
 
 @pytest.mark.usefixtures("deciding")
 def test_the_command_line_publishes_and_tails(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`mnemolog publish` and `mnemolog outcomes tail` on Kafka, as configured; twice changes nothing."""
+    """`mnemolog publish` and `mnemolog outcomes tail` use the Kafka settings. Publishing a file is idempotent."""
     settings = {"KAFKA": cluster.servers, "PARTITIONS": str(cluster.partitions), "TOPIC_PREFIX": cluster.prefix}
     for name, value in {**settings, "RUNTIME": "kafka"}.items():
         monkeypatch.setenv(f"MNEMOLOG_{name}", value)
@@ -343,28 +343,28 @@ def test_tail_closes_its_consumer_before_it_returns(cluster: Cluster) -> None:
 
 @pytest.mark.usefixtures("deciding")
 def test_another_language_publishes_by_the_contract_alone(cluster: Cluster) -> None:
-    """examples/java/Publish.java, which has none of our code: accepted, repeated, refused, as documented."""
-    done = in_java(cluster)
+    """examples/java/Publish.java uses none of our code, and gets the documented outcomes."""
+    done = run_java_example(cluster)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "all is as the contract says" in done.stdout
 
 
 def test_another_language_signs_by_the_contract_alone(cluster: Cluster, tmp_path: Path) -> None:
-    """The same where the tenant must sign: with a key file all is as before, without one nothing is accepted."""
+    """If the tenant requires signatures, the Java example succeeds with a key file, and is rejected without one."""
     key = {"tenant": "acme", "actor": "agent/é", "key": (b"k" * 32).hex()}
-    ends = time.time_ns() // 1_000 + 3_600_000_000
+    ends = time.time_ns() // 1_000 + 3_600_000_000  # In an hour, in microseconds.
     key["grant"] = granted(tenant="acme", actor="agent/é", ends=ends)
     (tmp_path / "key.json").write_text(json.dumps(key))
     with Deciding(cluster, tmp_path, Rules(signers=("acme",), authorities=(AUTHORITY.public,))) as deciding:
-        done = in_java(cluster, str(tmp_path / "key.json"))
+        done = run_java_example(cluster, str(tmp_path / "key.json"))
         assert done.returncode == 0, done.stdout + done.stderr
         assert {fact.headers["actor"] for fact in deciding.facts()} == {"agent/é"}
-        unsigned = in_java(cluster)
+        unsigned = run_java_example(cluster)
         assert unsigned.returncode != 0
         assert '"reason":"unsigned"' in unsigned.stderr
 
 
-def in_java(cluster: Cluster, *key: str) -> subprocess.CompletedProcess[str]:
+def run_java_example(cluster: Cluster, *key: str) -> subprocess.CompletedProcess[str]:
     """Run the example in Java."""
     java = shutil.which("java")
     if java is None:

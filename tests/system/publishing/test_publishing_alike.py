@@ -86,7 +86,7 @@ class Script:
         done(agent.delete_space(user=USER, space_id=space))
 
 
-def alike(facts: Sequence[FactRecord], commands: Sequence[str]) -> list[str]:
+def normalize_facts(facts: Sequence[FactRecord], commands: Sequence[str]) -> list[str]:
     """Return the facts of the script's commands in its order, ids numbered as they appear, times and hashes blanked."""
     place = {command: number for number, command in reversed(list(enumerate(commands)))}
     erased = {fact.key for fact in facts if fact.value is None}  # Kafka's cleaner takes them some time later
@@ -150,11 +150,11 @@ def test_one_script_gives_the_same_facts_on_every_transport(
         there_facts = deciding.facts()
     assert here.told == there.told
     assert {"accepted", "accepted again", "key-taken", "version-mismatch", "stale-event"} <= set(here.told)
-    one, other = alike(here_facts, here.commands), alike(there_facts, there.commands)
+    one, other = normalize_facts(here_facts, here.commands), normalize_facts(there_facts, there.commands)
     assert len(one) > 10
     for mine, theirs in zip(one, other, strict=True):
         assert mine == theirs
 
     local, local_facts = on_folder
     assert local.told == there.told
-    assert alike(local_facts, local.commands) == other
+    assert normalize_facts(local_facts, local.commands) == other

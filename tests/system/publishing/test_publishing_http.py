@@ -1,4 +1,4 @@
-"""Publishing over HTTP to a server that is killed: the publisher goes on, and nothing is lost or doubled."""
+"""Publishing over HTTP to a server that is killed: the publisher continues, and nothing is lost or duplicated."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 WAIT = 240.0
 
 
-def made(outcome: Outcome) -> str:
-    """Return the id of what a command has made."""
+def get_subject(outcome: Outcome) -> str:
+    """Return the id of the item that an accepted command created."""
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0].subject
 
 
-def test_guarantee_9_a_killed_server_loses_and_doubles_nothing_of_a_publisher(
+def test_guarantee_9_a_killed_server_neither_loses_nor_duplicates_a_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`kill -9` under load and up again on its folder and port: each command has its memory exactly once."""
+    """The server is killed under load, and restarted on the same folder and port. Each command creates one memory."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     port = free_port()
     server = ServerProcess(tmp_path / "data", "--no-auth", port=port)
@@ -41,15 +41,15 @@ def test_guarantee_9_a_killed_server_loses_and_doubles_nothing_of_a_publisher(
             receipts = []
             for number in range(3_000):
                 receipts.append(agent.add_memory(agent="a", invoker="i", content=f"number {number}"))
-                if number == 1_000:
-                    assert made(agent.outcome(receipts[500], WAIT))
+                if number == 1_000:  # Kill it when some commands are decided, and most are still to come.
+                    assert get_subject(agent.outcome(receipts[500], WAIT))
                     killing.start()
             outcomes = agent.outcomes(receipts, WAIT)
             killing.join()
-            ids = [made(outcome) for outcome in outcomes]
+            ids = [get_subject(outcome) for outcome in outcomes]
             repeated = agent.outcome(agent.add_memory(agent="a", invoker="i", content="number 7", key=receipts[7].id))
         assert len(set(ids)) == 3_000
-        assert made(repeated) == ids[7]
+        assert get_subject(repeated) == ids[7]
     finally:
         killing.join()
         for process in again:
