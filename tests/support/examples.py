@@ -54,7 +54,10 @@ def run_program(program, **names):
 def matches(shown, printed):
     """Tell whether a page shows this output. An id or the day of writing may differ, and "…" stands for anything."""
     parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
-    return re.fullmatch(".*".join(map(re.escape, parts)), printed, re.DOTALL)
+    pattern = ".*".join(map(re.escape, parts))
+    # A count that the page leaves out may be 1, so "… usage records" also matches "1 usage record".
+    pattern = re.sub(r"\.\*((?:\\ [a-z]+){1,2}?)s\b", r".*(?:\1s|\\b1\1)", pattern)
+    return re.fullmatch(pattern, printed, re.DOTALL)
 
 
 def join_lines(script):

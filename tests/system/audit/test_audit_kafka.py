@@ -23,6 +23,7 @@ from mnemolog.audit import verifier
 from mnemolog.cli.main import main
 from mnemolog.projections.redis_store import client as redis_wire
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis
 from tests.support.redis_stores import forged
@@ -49,7 +50,8 @@ def test_a_deployment_is_verified_signed_and_moved(
     use(monkeypatch, first)
     erased = asyncio.run(lived(first, tmp_path / "state", owners=30))
     code, out = ran(capsys, "verify", "--jobs", "2")
-    assert (code, out.endswith("nothing differs\n")) == (0, True), out
+    assert code == 0, out
+    assert_audit_passed(out)
     assert "0 folded as they stand" in out, "on Kafka the commands of erased facts are still there"
     signer = ("--key", "audit.key", "--heads", "heads")
     assert ran(capsys, "sign", *signer)[0] == 0
@@ -76,7 +78,8 @@ def test_a_deployment_is_verified_signed_and_moved(
     assert ran(capsys, "import", "back")[0] == 0
     asyncio.run(projected(second))
     code, out = ran(capsys, "verify", *heads)
-    assert (code, out.endswith("nothing differs\n")) == (0, True), out
+    assert code == 0, out
+    assert_audit_passed(out)
     assert ran(capsys, "sign", *signer)[0] == 0, "the heads go on, wherever the log lies"
     asyncio.run(lived(second, tmp_path / "state-2", owners=3))
     assert ran(capsys, "verify", *heads)[0] == 0

@@ -12,6 +12,7 @@ import pytest
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.producers import NotAllowed, Publisher
 from mnemolog.producers.signing import KeyFile, renewed
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.killing.processes import TIMEOUT
 from tests.support.publishing import ByOwner
@@ -70,7 +71,8 @@ def test_guarantee_8_where_a_tenant_must_sign_nobody_else_writes_its_memory(whol
     actors = {actor.partition("/")[0] for tenant, actor, _ in facts if tenant == "acme"}
     assert actors >= {"agent", "operator", "token", "worker"}
     said = whole.run("audit", "verify", "--runtime", "kafka")
-    assert (said.returncode, said.stdout.endswith("nothing differs\n")) == (0, True), said.stdout + said.stderr
+    assert said.returncode == 0, said.stdout + said.stderr
+    assert_audit_passed(said.stdout)
 
 
 def test_only_the_key_holder_can_renew_a_grant(whole: SigningSite, tmp_path: Path) -> None:

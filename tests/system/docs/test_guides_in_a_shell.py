@@ -275,7 +275,7 @@ def test_a_damaged_page_is_repaired_without_loss(monkeypatch):
     database.write_bytes(content)
 
     repair, verify = split_session("".join(read_programs("operate/repair.md", "console")))
-    Terminal(monkeypatch).run(replace(repair, shown=re.sub(r"\d+", "…", repair.shown.replace("2 facts", "2 fact…"))))
+    Terminal(monkeypatch).run(replace(repair, shown=re.sub(r"\d+", "…", repair.shown)))
     Terminal(monkeypatch).run(verify)
 
     run_shell("".join(read_programs("operate/repair.md", "sh")))

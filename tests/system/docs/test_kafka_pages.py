@@ -15,6 +15,7 @@ import subprocess
 import sys
 import uuid
 from contextlib import closing, suppress
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
@@ -28,6 +29,7 @@ from redis import Redis
 from deploy.stack.kafka import JAVA_OPTIONS, CannotStart, free_port, libraries
 from deploy.stack.story import tell_story
 from mnemolog import Memory, Publisher
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.containers import skip_or_fail
 from tests.support.examples import join_lines, matches, run_program
 from tests.support.redis_servers import KVROCKS, RedisServer
@@ -402,7 +404,7 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
         # The other remedies, on a log that needs none. system/kafka/test_lost_facts.py tries them on damage.
         terminal.run(page.take("projections status"))
         terminal.run(page.take("config rules"))
-        assert terminal.run(page.take("audit verify")).endswith("nothing differs\n")
+        assert_audit_passed(terminal.run(page.take("audit verify")))
         check_settings(page.take("ACCEPT_LOST_COMMANDS"))
         terminal.run(page.take("SKIP_FACTS=0@811", {"/backups/": ""}))
         terminal.run(page.take("export MNEMOLOG_SKIP_FACTS"))
@@ -418,7 +420,8 @@ def test_the_log_moves_to_another_number_of_partitions(terminal):
 
         # The site is idle instead of stopped. system/kafka/test_growing.py takes the steps with all processes.
         new = {"16": "1", "v2.": make_prefix()}
-        terminal.run(page.take("topics repartition", new))
+        repartition = page.take("topics repartition", new)
+        terminal.run(replace(repartition, shown=repartition.shown.replace("in 1 partitions", "in 1 partition")))
         terminal.run(page.take("export MNEMOLOG_TOPIC_PREFIX", new))
         terminal.start(page.take("worker projector").code)
         caught_up = "…partition 0: projected up to …, 0 behind\n"
@@ -442,7 +445,7 @@ def test_the_views_move_to_kvrocks(terminal, tmp_path):
         command = page.take("kvrocks --dir", {"kvrocks --dir": f"{program} --dir"} | port | folder)
         kvrocks = start_kvrocks()
         terminal.run(page.take("projections rebuild", port))
-        assert terminal.run(page.take("audit verify", port)).endswith("nothing differs\n")
+        assert_audit_passed(terminal.run(page.take("audit verify", port)))
         check_settings(page.take("REDIS_REWRITE"))
 
         kvrocks.terminate()

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from mnemolog.process.server_process import ServerProcess
+from tests.support.audit.verdicts import assert_audit_passed
 
 pytestmark = pytest.mark.system
 _OWNER = {"agentID": "a", "invokerID": "b"}
@@ -75,7 +76,7 @@ def test_a_backup_of_a_writing_server_holds_what_was_acknowledged(
         stop.set()
         server.stop()
     run("restore", backup, "--erasures", tmp_path / "list", "--data", new)
-    assert "nothing differs" in run("audit", "verify", "--data", new)
+    assert_audit_passed(run("audit", "verify", "--data", new))
     restored = ServerProcess(new, "--no-auth")
     try:
         port = int(restored.wait_ready().url.rsplit(":", 1)[1])

@@ -14,6 +14,7 @@ from mnemolog.domain.aggregates.person import ClosePerson, HoldOf, HoldPerson, P
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis
 from tests.support.sample_commands import add_memory, delete_memory, retire_memory
@@ -77,7 +78,7 @@ def test_a_log_grows_and_shrinks_and_stays_the_same(
     assert heads(tmp_path / "eight") == heads(tmp_path / "four")
     asyncio.run(tell(third, tmp_path / "state-3", "said on eight partitions"))
     asyncio.run(projected(third))
-    assert "nothing differs" in ran(capsys, "audit", "verify")
+    assert_audit_passed(ran(capsys, "audit", "verify"))
 
     ran(capsys, "topics", "repartition", "--to-partitions", "4", "--to-prefix", back)
     fourth = Cluster(second.servers, 4, back)
@@ -85,7 +86,7 @@ def test_a_log_grows_and_shrinks_and_stays_the_same(
     ran(capsys, "audit", "export", "back")
     asyncio.run(tell(fourth, tmp_path / "state-4", "said after all"))
     asyncio.run(projected(fourth))
-    assert "nothing differs" in ran(capsys, "audit", "verify")
+    assert_audit_passed(ran(capsys, "audit", "verify"))
     assert len(heads(tmp_path / "back")) >= len(heads(tmp_path / "eight"))
 
 
@@ -118,7 +119,7 @@ def test_guarantee_7_an_older_export_forgets_again_on_kafka(
     with Workers(second, shared_redis()):
         assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["3", "1", "1"], "erased, held, retired"
         assert re.findall(r"\d+", ran(capsys, "erasures", "apply", "list")) == ["0"]
-        assert "nothing differs" in ran(capsys, "audit", "verify")
+        assert_audit_passed(ran(capsys, "audit", "verify"))
     ran(capsys, "audit", "export", "after")
     text = (tmp_path / "after" / "facts.jsonl").read_text()
     assert [f"secret {number}" in text for number in range(6)] == [False] * 3 + [True] * 3
@@ -170,4 +171,4 @@ def test_a_repartition_carries_the_holds_over_and_names_the_old_copies(kafka, tm
     assert asyncio.run(try_deletions()) == {("held", False), ("released", True)}
     use(monkeypatch, new)
     asyncio.run(projected(new))
-    assert "nothing differs" in ran(capsys, "audit", "verify")
+    assert_audit_passed(ran(capsys, "audit", "verify"))

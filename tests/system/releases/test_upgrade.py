@@ -6,6 +6,7 @@ import uuid
 import pytest
 import redis
 
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.redis_servers import RedisServer
 from tests.support.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
 
@@ -56,7 +57,8 @@ def test_a_folder_is_upgraded_by_whatever_opens_it(release, tmp_path):
     assert "ann" in run(None, *people, data=shutil.copytree(data, tmp_path / "copy", ignore=lambda *_: ["vectors"]))
     with serving(None, "--no-auth", data=data) as http:
         check_answers(http, answers)
-    assert "nothing differs" in run(None, "audit", "verify", data=data)
+    has_searched = any(path == "/memories/search" for (_, path, _), _ in answers)  # A search waits for the index.
+    assert_audit_passed(run(None, "audit", "verify", data=data), needs_vectors=has_searched)
 
 
 @pytest.mark.parametrize(("release", "rebuild"), [("fd3f048", True), ("f761e94", False)], indirect=["release"])
@@ -84,4 +86,4 @@ def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka
             check_answers(http, answers)
         run(None, "projections", "drop-old", **settings)
         assert {client.type(key) for key in client.keys("*}:r:*")} == {b"string"}
-    assert "nothing differs" in run(None, "audit", "verify", "--jobs", "1", **settings)
+    assert_audit_passed(run(None, "audit", "verify", "--jobs", "1", **settings))

@@ -11,6 +11,7 @@ from redis import Redis
 from mnemolog import Publisher
 from mnemolog.domain import cloud_event
 from mnemolog.domain.values.topics import INBOX
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
@@ -103,7 +104,7 @@ def test_guarantee_7_a_full_store_refuses_additions_and_can_be_emptied(site):
     assert not site.has_messages("bob")
     until(lambda: site.say("cem").is_success, pause=0.5)
     assert not site.has_refused_a_write()
-    assert "nothing differs" in site.stack.run("audit", "verify")
+    assert_audit_passed(site.stack.run("audit", "verify"))
 
 
 def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):

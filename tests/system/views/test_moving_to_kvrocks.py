@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.files import find_files
 from tests.support.redis_servers import KvrocksServer
 from tests.support.system.stack import Stack
@@ -72,5 +73,5 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
         # Kafka has not compacted the erased facts yet, so a rebuild writes their rows again.
         assert "is live" in stack.run("projections", "rebuild")
         until(lambda: not is_in_files("numbat", "quokka"), pause=0.5)
-        assert "nothing differs" in stack.run("audit", "verify")
+        assert_audit_passed(stack.run("audit", "verify"))
         assert redis.ask("DBSIZE") == ":0"

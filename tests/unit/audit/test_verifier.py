@@ -22,6 +22,7 @@ from mnemolog.audit.proof.erasure_receipt import receipt, scan_partition
 from mnemolog.audit.proof.signed_heads import HeadKey, new_head
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import ChainCheck
+from mnemolog.domain.plurals import format_count
 from mnemolog.domain.values.streams import own_id
 from tests.support.histories import Told
 
@@ -185,7 +186,7 @@ def test_a_receipt_holds_when_its_slot_has_grown(proofs: Proofs) -> None:
         other = new_head(KEY, created, {slot: (facts, "00" * 32)}, None)
         return verifier.check_receipt(one, KEY.public, [*heads, other])
 
-    assert f"confirmed by {len(heads)} signed head" in check("2026-11-23T00:00:00Z", size + 1)
+    assert f"confirmed by {format_count(len(heads), 'signed head')}" in check("2026-11-23T00:00:00Z", size + 1)
     with pytest.raises(verifier.Refused, match="the last are missing"):
         check("2026-11-21T00:00:00Z", size + 1)
     with pytest.raises(verifier.Refused, match="its facts do not match"):

@@ -25,6 +25,7 @@ from mnemolog.process.clock import now
 from mnemolog.producers.signing import KeyFile
 from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import BadConfiguration, Settings
+from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.command_line import Run, bring, facts, made
 from tests.support.given import NOON
 from tests.support.sample_commands import add_memory, delete_memory
@@ -119,7 +120,8 @@ def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Ru
     actors = {fact.headers.get("actor") for fact in facts(data) if fact.value is not None}
     assert {"operator/publish", "operator/cli", "worker/eraser", "worker/retention"} <= actors
     said = run("audit", "verify")
-    assert (said.code, said.out.endswith("nothing differs\n")) == (0, True), said
+    assert said.code == 0, said
+    assert_audit_passed(said.out)
 
 
 def test_an_audit_knows_who_had_to_sign_before(
@@ -141,7 +143,7 @@ def test_an_audit_knows_who_had_to_sign_before(
     assert run("tokens", "create", "--tenant", "acme", "--user", "bob").code == 0
     assert "is missing and was not erased" in run("audit", "verify").out
     monkeypatch.setenv("MNEMOLOG_FORMER_RULES", str(former))
-    assert run("audit", "verify").out.endswith("nothing differs\n")
+    assert_audit_passed(run("audit", "verify").out)
     former.write_text('{"signers": "acme"}')
     said_of_file = run("audit", "verify")
     assert said_of_file.code == 2
