@@ -52,7 +52,7 @@ def test_a_deployment_is_verified_signed_and_moved(
     code, out = ran(capsys, "verify", "--jobs", "2")
     assert code == 0, out
     assert_audit_passed(out)
-    assert "0 folded as they stand" in out, "on Kafka the commands of erased facts are still there"
+    assert "0 taken as stored" in out, "on Kafka the commands of erased facts are still there"
     signer = ("--key", "audit.key", "--heads", "heads")
     assert ran(capsys, "sign", *signer)[0] == 0
     assert ran(capsys, "prove-erasure", erased, "--key", "audit.key", "--out", "receipt.json")[0] == 1

@@ -393,7 +393,7 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
             terminal.start(command)
         apply, verify = join_lines(page.take("erasures apply", {"/backups/": ""}).code)
         until(lambda: terminal.attempt(apply)[0] == 0, pause=1, timeout=240)
-        assert terminal.type(verify).endswith("nothing differs\n")
+        assert_audit_passed(terminal.type(verify))
 
         capsys.readouterr()
         show = "mnemolog audit show --agent assistant"

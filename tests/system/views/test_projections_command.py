@@ -109,4 +109,4 @@ def test_views_of_a_folder_are_filled_again_in_place(tmp_path: Path) -> None:
     with SequencingLock(FolderFiles(tmp_path / "data")):
         code, printed = run("projections", "rebuild", *where)
     assert code == 1
-    assert "another mnemolog server runs" in printed
+    assert "another mnemolog server is running" in printed
