@@ -16,7 +16,7 @@ from tests.support.browser.house import House, wrote
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
-PEOPLE, EACH = 10_000, 10
+EACH = 10
 BURST = 1_000
 QUESTION = "Where does she live, and what does she like?"
 FACTS = ("She likes tea", "She lives in Hamburg", "Her dog likes the park", "She has a car", "What she likes is jazz")
@@ -117,10 +117,11 @@ def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chro
 
 
 @pytest.mark.timeout(900)  # 100 s on two idle cores
-def test_ten_thousand_people_are_listed_and_the_live_log_misses_nothing_of_a_burst(
-    browser: Chromium, small: House
+@pytest.mark.parametrize("users", [1_100, 10_000])
+def test_many_users_are_listed_and_the_live_log_misses_nothing_of_a_burst(
+    browser: Chromium, small: House, users: int
 ) -> None:
-    """Ten thousand people are listed, and the live log misses none of a thousand new facts."""
+    """All users are counted, and the live log misses none of a thousand new facts."""
     agent = small.agent("support-bot")
 
     def meet(number: int) -> None:
@@ -128,16 +129,16 @@ def test_ten_thousand_people_are_listed_and_the_live_log_misses_nothing_of_a_bur
         wrote(agent, "POST", "/conversations/c/messages", user=f"person {number:05}", messages=said)
 
     with ThreadPoolExecutor(16) as threads:
-        list(threads.map(meet, range(PEOPLE)))
+        list(threads.map(meet, range(users)))
         opened = browser.tab(small.link())
-        opened.see(f"{PEOPLE:,} users", 60)
+        opened.see(f"{users:,} users", 60)
         opened.go(f"{small.server.url}/console#/person/{quote('person 00042')}")
         opened.see("Conversations 1")
         opened.go(f"{small.server.url}/console#/log")
         opened.see("Pause")
         opened.see("word ")
         before = int(str(opened.eval("document.querySelector('[role=grid]').getAttribute('aria-rowcount')")))
-        list(threads.map(meet, range(PEOPLE, PEOPLE + BURST // EACH)))
+        list(threads.map(meet, range(users, users + BURST // EACH)))
         rows = "Number(document.querySelector('[role=grid]').getAttribute('aria-rowcount'))"
         opened.until(f"{rows} === {before + BURST}", 30)
     assert opened.eval("document.querySelectorAll('.line').length") < 100, "only visible rows are drawn"
