@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
+import random
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing
@@ -679,6 +680,27 @@ async def test_scrub_returns_false_while_a_reader_blocks_it(tmp_path: Path) -> N
         reader.execute("COMMIT")
         assert await log.scrub()
     assert not occurrences(tmp_path, b"top-secret")
+    await log.close()
+
+
+@story
+async def test_guarantee_7_a_discarded_command_leaves_no_copy_even_without_a_rewrite(tmp_path: Path) -> None:
+    """A discard asks for no rewrite, which is right only while SQLite moves no row of the commands."""
+    log = SqliteLog(tmp_path / "m.db", Clock())
+    await log.take(0)
+    draws = random.Random(1)
+    repetitions = (2, 10, 30, 90, 900)  # from many rows in a page to a row of several pages
+    for batch_size in (1, 3, 20, 200) * 3:
+        values = [draws.choice([b"top-secret", b"kept-text"]) * draws.choice(repetitions) for _ in range(batch_size)]
+        offsets = await log.append(0, [command(draws.randbytes(8).hex(), value) for value in values])
+        rejected = tuple(offset for offset, value in zip(offsets, values, strict=True) if b"top-secret" in value)
+        await log.commit(0, transaction(offsets[-1] + 1, discard=rejected))
+    assert occurrences(tmp_path, b"top-secret") == ["m.db-wal"]
+
+    assert await log.restart_wal()
+
+    assert not occurrences(tmp_path, b"top-secret")
+    assert occurrences(tmp_path, b"kept-text")
     await log.close()
 
 
