@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from mnemolog.domain.transcript import find_pending, get_pending_mark
+from mnemolog.domain.transcript import find_pending, get_pending_batch
 
 _FIRST_ROWS, _PAGE_ROWS = 2, 100
-"""The reply usually follows at once. The search ends a page after the last message with the same mark."""
+"""The reply usually follows at once. The search ends a page after the last message of the same batch."""
 _Row = Mapping[str, Any]
 
 
@@ -18,14 +18,14 @@ async def read_pending(rows: Sequence[_Row], read_after: Callable[[Any, int], Aw
     `read_after(row, n)` returns up to `n` messages that follow the row in its conversation.
     """
     pending_ids = find_pending(rows)
-    marks = {get_pending_mark(row) for row in rows if row["id"] in pending_ids}
+    batches = {get_pending_batch(row) for row in rows if row["id"] in pending_ids}
     known = list(rows)
     size = _FIRST_ROWS
     while pending_ids:
         page = await read_after(known[-1], size)
         known += page
         pending_ids &= find_pending(known)
-        if len(page) < size or (size == _PAGE_ROWS and marks.isdisjoint(map(get_pending_mark, page))):
+        if len(page) < size or (size == _PAGE_ROWS and batches.isdisjoint(map(get_pending_batch, page))):
             break
         size = _PAGE_ROWS
     return pending_ids

@@ -7,6 +7,7 @@ because every context reads them.
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -67,40 +68,52 @@ class SelectedMemories:
             for slot in slots
         ]
         rows = await read_visible_rows(self.store, self.tenant, sources)
-        # None differs from both True and False, and so keeps every row.
-        return [row for row in rows if self.wanted.retired != is_current(row, self.now)]
+        if self.wanted.retired is None:
+            return rows
+        wants_current = not self.wanted.retired
+        return [row for row in rows if is_current(row, self.now) == wants_current]
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
         """Return a page without regard to `wanted.pinned`."""
         selection = await self._select("memories")
-        end = None if limit is None else skip + limit
-
         if self.wanted.retired is False:
-            rows = await selection.page(skip, limit, after)
-            if not skip and all(is_current(row, self.now) for row in rows):
-                return rows
-            overdue = await self._find_overdue(selection)
-            if not overdue and all(is_current(row, self.now) for row in rows):
-                return rows
-
-            # Expired rows may precede `skip`, so read from the start, with one extra row for each expired row.
-            rows = await selection.page(0, None if end is None else end + len(overdue), after)
-            return [row for row in rows if is_current(row, self.now)][skip:end]
+            return await self._read_current(selection, skip, limit, after)
 
         # The retired index is merged with the overdue rows or, if both kinds are wanted, with the whole current index.
+        end = None if limit is None else skip + limit
         if self.wanted.retired:
             rows = await self._find_overdue(selection)
         else:
             rows = await selection.page(0, end, after)
-        retired = await (await self._select("retired")).page(0, end, after)
-        return self._sort([*rows, *retired], after)[skip:end]
+        retired = await self._select("retired")
+        retired_rows = await retired.page(0, end, after)
+        return self._sort([*rows, *retired_rows], after)[skip:end]
+
+    async def _read_current(
+        self, selection: OwnedRows, skip: int, limit: int | None, after: Place | None
+    ) -> Sequence[Row]:
+        """Return a page of the current indexes, without the overdue rows. Usually there are none."""
+        rows = await selection.page(skip, limit, after)
+        are_all_current = all(is_current(row, self.now) for row in rows)
+        if are_all_current and not skip:
+            return rows
+        overdue = await self._find_overdue(selection)
+        if are_all_current and not overdue:
+            return rows
+
+        # Overdue rows may precede `skip`, so read from the start, with one extra row for each of them.
+        longer_limit = None if limit is None else skip + limit + len(overdue)
+        current = [row for row in await selection.page(0, longer_limit, after) if is_current(row, self.now)]
+        return current[skip:][:limit]
 
     def _sort(self, rows: Sequence[Row], after: Place | None) -> list[Row]:
         """Return the rows that follow a place, each once and in the order of the list."""
         by_place = {self._place(row): row for row in rows}
-        newest_first = self.wanted.newest_first
-        places = [place for place in by_place if after is None or (place < after if newest_first else place > after)]
-        return [by_place[place] for place in sorted(places, reverse=newest_first)]
+        places = sorted(by_place, reverse=self.wanted.newest_first)
+        if after is not None:
+            follows = operator.lt if self.wanted.newest_first else operator.gt
+            places = [place for place in places if follows(place, after)]
+        return [by_place[place] for place in places]
 
     async def count(self) -> int:
         """Count the rows."""

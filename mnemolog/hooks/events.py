@@ -27,7 +27,7 @@ from mnemolog.hooks.old_servers import downgrade_request
 from mnemolog.hooks.places import name_project
 from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
 from mnemolog.hooks.seals import make_seal
-from mnemolog.hooks.state import HookState, TurnState, make_pending_mark
+from mnemolog.hooks.state import HookState, TurnState, name_pending_batch
 from mnemolog.hooks.transcript import Transcript
 
 START, PROMPT, ANSWER, SUBAGENT_START = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop", "SubagentStart")
@@ -123,7 +123,7 @@ class Conversation:
 
         # Settle the previous turn first, unless this event is a duplicate of it.
         key = self._make_key(prompt)
-        repeated_turn = state.turns[-1] if state.turns and state.turns[-1]["key"].startswith(key) else None
+        repeated_turn = self._find_repeated_turn(key)
         if repeated_turn is None:
             self._history.catch_up()
             self._pin_rule()
@@ -142,11 +142,19 @@ class Conversation:
 
         missed_context = self._give_missed()
         turn = repeated_turn or state.add_turn(key, self._turn_id, self._transcript.path)
-        is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
-        context = self._begin_turn(prompt, turn)
-        if is_rule and not turn["is_pending"]:
-            self._store_rule(turn)
-        return "\n".join(filter(None, [missed_context, context, _RULE_INSTRUCTION * is_rule]))
+        is_rule = order is not None and order.verb == "remember"
+        turn["has_unpinned_rule"] = is_rule
+        texts = [missed_context, self._begin_turn(prompt, turn)]
+        if is_rule:
+            texts.append(_RULE_INSTRUCTION)
+            if not turn["is_pending"]:
+                self._store_rule(turn)
+        return "\n".join(filter(None, texts))
+
+    def _find_repeated_turn(self, key: str) -> TurnState | None:
+        """Return the last turn, if the event with this idempotency key has begun it already."""
+        turns = self._state.turns
+        return turns[-1] if turns and turns[-1]["key"].startswith(key) else None
 
     def _begin_turn(self, prompt: str, turn: TurnState) -> str:
         """Store a prompt, and return its context. If the call is rejected, store the prompt alone and re-raise."""
@@ -154,11 +162,13 @@ class Conversation:
         state.question = None
         state.save()  # if this hook times out, the answer must not be attached to an earlier question
 
-        pending_mark = make_pending_mark(turn) if turn["transcript"] else None
-        marks = {PENDING: pending_mark, ACCEPTS: state.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
+        batch = name_pending_batch(turn) if turn["transcript"] else None
+        marks = {PENDING: batch, ACCEPTS: state.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
         metadata = _make_metadata(marks)
         request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": state.in_view, **metadata}
-        request |= {"pending": True} if pending_mark else {}  # A server that would ignore the mark refuses this field.
+        if batch:
+            request["pending"] = True  # A server that would ignore the mark refuses this field.
+
         state.add_message()
         try:
             result = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
@@ -226,9 +236,13 @@ class Conversation:
         For a list or drop command, run it and return the agent's instruction.
         """
         state = self._state
-        # The mark is set before any call can fail, and holds for further prompts within the turn.
+        # `rule_turn` is set before any call can fail, and holds for further prompts within the turn.
         is_in_rule_turn = bool(self._turn_id) and state.rule_turn == self._turn_id
-        state.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
+        if order or is_in_rule_turn:
+            state.rule_turn = self._turn_id or ""
+        else:
+            state.rule_turn = None
+
         if order is None or order.verb == "remember":
             return ""
         if instruction := self._change_rules(order):

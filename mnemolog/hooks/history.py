@@ -14,7 +14,7 @@ from typing import Any
 from mnemolog.domain.speech import NEEDS_REPLY
 from mnemolog.domain.transcript import PENDING
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.state import HookState, TurnState, make_pending_mark
+from mnemolog.hooks.state import HookState, TurnState, name_pending_batch
 from mnemolog.hooks.transcript import PromptStep, Transcript
 
 
@@ -67,7 +67,7 @@ class History:
 
             turn["is_pending"] = False
             if turn["question"]:
-                state.accepted_mark = make_pending_mark(turn)
+                state.accepted_mark = name_pending_batch(turn)
 
         if step is not None:
             self._follow_branch(turn, step)

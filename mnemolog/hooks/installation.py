@@ -105,10 +105,11 @@ def install_hooks(path: Path, command: str, timeout_seconds: int, shell: str | N
         groups = settings.setdefault("hooks", {}).setdefault(event, [])
         # Update an existing hook in place: Codex identifies approved hooks by their position.
         if installed := _find_own_hooks(groups):
+            first, *duplicates = installed
             if shell is None:
-                installed[0].pop("shell", None)
-            installed[0].update(hook)
-            _remove_hooks(groups, installed[1:])
+                first.pop("shell", None)
+            first.update(hook)
+            _remove_hooks(groups, duplicates)
         else:
             groups.append({"hooks": [hook]})
     return _write_settings(path, settings, text)
@@ -119,33 +120,40 @@ def uninstall_hooks(path: Path) -> bool:
     text, settings = _read_settings(path)
     events = settings.get("hooks", {})
     hooks_by_event = {event: hooks for event in EVENTS if (hooks := _find_own_hooks(events.get(event, [])))}
+    if not hooks_by_event:
+        return False
 
     for event, hooks in hooks_by_event.items():
         _remove_hooks(events[event], hooks)
         if not events[event]:
             del events[event]
-    if hooks_by_event and not events:
+    if not events:
         del settings["hooks"]
-    return bool(hooks_by_event) and _write_settings(path, settings, text)
+    return _write_settings(path, settings, text)
 
 
 def has_hooks(path: Path) -> bool:
     """Return whether a file has hooks of ours. A file that cannot be read has none."""
     with suppress(MnemologError, OSError):
-        events = _read_settings(path)[1].get("hooks", {})
-        return any(_find_own_hooks(events.get(event, [])) for event in EVENTS)
+        return bool(_read_own_hooks(path))
     return False
 
 
 def read_hook_arguments(path: Path, usual_shell: str) -> list[str] | None:
     """Return the arguments with which a file has our hooks, or None. A file that cannot be read has none."""
     with suppress(MnemologError, OSError, ValueError):
-        events = _read_settings(path)[1].get("hooks", {})
-        for hook in (hook for event in EVENTS for hook in _find_own_hooks(events.get(event, []))):
+        if hooks := _read_own_hooks(path):
+            hook = hooks[0]
             command = hook["command"]
             # A leading "&" is PowerShell's call operator.
             return read_arguments(command, POWERSHELL if command.startswith("&") else hook.get("shell", usual_shell))
     return None
+
+
+def _read_own_hooks(path: Path) -> list[dict[str, Any]]:
+    _text, settings = _read_settings(path)
+    events = settings.get("hooks", {})
+    return [hook for event in EVENTS for hook in _find_own_hooks(events.get(event, []))]
 
 
 def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:
@@ -155,10 +163,14 @@ def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:
 def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:
     """Remove these hooks by identity, and the groups that become empty."""
     removed_ids = set(map(id, hooks))
-    for group in groups.copy():
-        if not removed_ids.isdisjoint(map(id, group.get("hooks", []))):
+    kept_groups = []
+    for group in groups:
+        if any(id(hook) in removed_ids for hook in group.get("hooks", [])):
             group["hooks"] = [hook for hook in group["hooks"] if id(hook) not in removed_ids]
-            groups[:] = [candidate for candidate in groups if candidate is not group or group["hooks"]]
+            if not group["hooks"]:
+                continue
+        kept_groups.append(group)
+    groups[:] = kept_groups
 
 
 def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
@@ -187,17 +199,18 @@ def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 def _check_shape(settings: object) -> None:
     """Raise ValueError unless our events have the form shown in the module's docstring. Others are not checked."""
-
-    def is_objects(value: object) -> bool:
-        return isinstance(value, list) and all(isinstance(item, dict) for item in value)
-
     events = settings.get("hooks", {}) if isinstance(settings, dict) else None
-    if not isinstance(events, dict) or not all(
-        is_objects(groups) and all(is_objects(group.get("hooks", [])) for group in groups)
-        for groups in (events.get(event, []) for event in EVENTS)
-    ):
+    if not isinstance(events, dict) or not all(_is_group_list(events.get(event, [])) for event in EVENTS):
         message = 'it does not have the form {"hooks": {"EVENT": [{"hooks": [{…}]}]}}'
         raise ValueError(message)
+
+
+def _is_group_list(value: Any) -> bool:
+    return _is_object_list(value) and all(_is_object_list(group.get("hooks", [])) for group in value)
+
+
+def _is_object_list(value: object) -> bool:
+    return isinstance(value, list) and all(isinstance(item, dict) for item in value)
 
 
 def _write_settings(path: Path, settings: dict[str, Any], former_text: str) -> bool:

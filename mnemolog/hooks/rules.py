@@ -101,17 +101,17 @@ class Rules:
         metadata = {rule["id"]: rule["metadata"] for rule in self._read(self._agent)}
         lines = context["text"].split("\n")
         item_places = [place for place, line in enumerate(lines) if line.startswith("[")]
-        rule_lines = {
-            place: f"- {lines[place].partition(': ')[2]}"
-            for place, pin in zip(item_places, pins, strict=False)
-            if self._is_sealed(metadata.get(pin["id"], {}), pin["text"])
-        }
+        rule_lines = {}
+        for place, pin in zip(item_places, pins, strict=False):
+            if self._is_sealed(metadata.get(pin["id"], {}), pin["text"]):
+                _date, _, text = lines[place].partition(": ")
+                rule_lines[place] = f"- {text}"
 
+        shown = [_OPEN, *rule_lines.values(), _CLOSE] if rule_lines else []
         # If every item is a rule, the tags of the emptied data block are dropped, too.
-        data = [
-            line for place, line in enumerate(lines) if place not in rule_lines and len(rule_lines) < len(item_places)
-        ]
-        return "\n".join([_OPEN, *rule_lines.values(), _CLOSE, *data] if rule_lines else data)
+        if len(rule_lines) < len(item_places):
+            shown += [line for place, line in enumerate(lines) if place not in rule_lines]
+        return "\n".join(shown)
 
     def _label(self, rule: Rule) -> str:
         """Return the prefix that says why a listed rule is not shown as an instruction, or "" if it is."""
@@ -154,12 +154,16 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
         return equal[:1]
 
     parts = re.findall(r"[^\W_]+", phrase)
-    for required in ([phrase], parts) if parts else ():
-        # Only ASCII letters and digits continue a word, so a phrase is also found in scripts without spaces.
-        patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(part)}(?![a-z0-9])") for part in required]
-        if matches := [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]:
-            return matches
-    return []
+    if not parts:
+        return []
+    return _select_containing(rules, [phrase]) or _select_containing(rules, parts)
+
+
+def _select_containing(rules: list[Rule], phrases: list[str]) -> list[Rule]:
+    """Return the rules that contain all of these phrases, as whole words."""
+    # Only ASCII letters and digits continue a word, so a phrase is also found in scripts without spaces.
+    patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(phrase)}(?![a-z0-9])") for phrase in phrases]
+    return [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]
 
 
 def shorten(text: str) -> str:

@@ -16,7 +16,7 @@ _KEPT_SECONDS = 30 * 86_400
 _MOST_GIVEN = 1_000
 _MOST_IN_VIEW = 1_000
 _MOST_TURNS = 100
-_MARK_CHARACTERS = 16
+_BATCH_NAME_CHARACTERS = 16
 _SAVED = (
     "agent",
     "question",
@@ -58,9 +58,9 @@ class TurnState(TypedDict):
     is_inherited: bool
 
 
-def make_pending_mark(turn: TurnState) -> str:
-    """Return the mark with which a turn's prompt is stored as pending."""
-    return turn["key"][-_MARK_CHARACTERS:]
+def name_pending_batch(turn: TurnState) -> str:
+    """Return the batch in which a turn's prompt is stored as pending."""
+    return turn["key"][-_BATCH_NAME_CHARACTERS:]
 
 
 class HookState:
@@ -96,7 +96,7 @@ class HookState:
         self.rule_turn: str | None = saved.get("rule_turn")
         """If a prompt of the running turn was about rules: the agent's id for the turn, or "" without one."""
         self.accepted_mark: str | None = saved.get("accepted_mark")
-        """The pending mark of the last prompt that has reached the model."""
+        """The pending batch of the last prompt that has reached the model."""
 
     def read_other(self, session: str) -> HookState:
         """Return the state of another conversation with the same memory."""

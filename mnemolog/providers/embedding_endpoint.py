@@ -19,6 +19,7 @@ from collections.abc import Generator, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
 from http import HTTPStatus
+from math import ceil
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 import numpy as np
@@ -51,6 +52,7 @@ _MAYBE_MISNAMED = frozenset({400, 401, 403, 404})
 
 _Result = TypeVar("_Result")
 _Paused = Generator[None, None, _Result]
+"""Work that yields while it waits for the endpoint, so that its caller can stop it. Run it with `yield from`."""
 
 
 class _Window(NamedTuple):
@@ -70,12 +72,20 @@ _HARMLESS = _Window("", "mnemolog")
 _BROKEN_OFF = EndpointReply(status=0, text="", body=None, retry_after=None)
 
 
+class _Rejection(NamedTuple):
+    status: int
+    reason: str
+
+
 class _Refusal(NamedTuple):
-    """The statuses and reasons with which a working endpoint has refused a window alone."""
+    """The replies with which a working endpoint has refused a window alone."""
 
-    replies: tuple[tuple[int, str], ...]
+    replies: tuple[_Rejection, ...]
 
-    def find_usual(self) -> tuple[int, str]:
+    def suggests_too_long(self) -> bool:
+        return len(self.replies) >= _REFUSALS_TO_HALVE and self.find_usual().status in _MAYBE_TOO_LONG
+
+    def find_usual(self) -> _Rejection:
         """Return the most frequent reply. Others may come from a short outage."""
         return max(reversed(self.replies), key=self.replies.count)
 
@@ -125,13 +135,20 @@ class EndpointEmbedder:
             limit_bytes=_ANSWER_BYTES,
         )
         self._outcomes = _OutcomeCache()
+
+        # The batch size: halved when the endpoint struggles, and doubled by each success after a monotonic time.
         self._batch_windows = _BATCH_WINDOWS
         self._small_batches_until = 0.0
+
+        # The endpoint's rate limit.
         self._limited_until = 0.0
         self._limits_in_a_row = 0
+
+        # The circuit breaker. While it is open, only queries are sent, and other calls fail with the last outage.
         self._outage = ""
         self._backoff_seconds = 0.0
         self._circuit_open_until = 0.0
+
         # Another prefix gives other vectors, which an index must not mix with its own.
         prefix = settings.embed_text_prefix
         self.model = f"{settings.model}#{_digest(prefix).hex()[:8]}" if prefix else settings.model
@@ -154,7 +171,7 @@ class EndpointEmbedder:
         is_query = any(isinstance(text, QueryText) for text in texts)
         prefix = self._settings.embed_query_prefix if is_query else self._settings.embed_text_prefix
         call = _Call(_OutcomeCache() if is_query else self._outcomes, is_query)
-        parts = [_Window(prefix, text).split(-(-len(text) // _LONGEST_WINDOW_CHARACTERS)) for text in texts]
+        parts = [_Window(prefix, text).split(ceil(len(text) / _LONGEST_WINDOW_CHARACTERS)) for text in texts]
         yield from self._embed_windows([window for windows in parts for window in windows], call)
         return [Encoding(cast("Sequence[float]", _average_vectors(windows, call))) for windows in parts]
 
@@ -168,26 +185,38 @@ class EndpointEmbedder:
             missing = [window for window in group if window not in call.vectors]
             if not missing:
                 continue
+
             batch = missing[: self._batch_windows]
             reply = yield from self._send(batch, call)
-            if reply is None:
+            if reply is None:  # a rate limit
                 groups.append(missing)
                 continue
+
             groups.append(missing[len(batch) :])
             if vectors := self._read_vectors(reply, len(batch)):
-                for window, vector in zip(batch, vectors, strict=True):
-                    call.vectors[window] = vector
-                    call.outcomes.put(window, vector)
-                if time.monotonic() >= self._small_batches_until:
-                    self._batch_windows = min(2 * self._batch_windows, _BATCH_WINDOWS)
+                self._record_vectors(batch, vectors, call)
                 continue
+
+            # The probe raises if the endpoint is at fault. Otherwise a text is, and the halves are tried next.
             yield from self._probe(call)
             if len(batch) == 1:
-                earlier = call.outcomes.get(batch[0])
-                replies = earlier.replies if isinstance(earlier, _Refusal) else ()
-                reason = self._explain(reply, [batch[0].text])
-                call.outcomes.put(batch[0], _Refusal((*replies, (reply.status, reason))))
-            groups += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
+                self._record_rejection(batch[0], reply, call)
+            middle = len(batch) // 2
+            groups += [batch[middle:], batch[:middle]]
+
+    def _record_vectors(self, batch: Sequence[_Window], vectors: Sequence[Matrix], call: _Call) -> None:
+        """Cache a batch's vectors, and let the next batch be larger."""
+        for window, vector in zip(batch, vectors, strict=True):
+            call.vectors[window] = vector
+            call.outcomes.put(window, vector)
+        if time.monotonic() >= self._small_batches_until:
+            self._batch_windows = min(2 * self._batch_windows, _BATCH_WINDOWS)
+
+    def _record_rejection(self, window: _Window, reply: EndpointReply, call: _Call) -> None:
+        earlier = call.outcomes.get(window)
+        replies = earlier.replies if isinstance(earlier, _Refusal) else ()
+        rejection = _Rejection(reply.status, self._explain(reply, [window.text]))
+        call.outcomes.put(window, _Refusal((*replies, rejection)))
 
     def _apply_outcome(self, window: _Window, call: _Call) -> _Paused[None]:
         """Resolve a window from the cache: use its vector, or embed its halves if it seems too long.
@@ -195,19 +224,17 @@ class EndpointEmbedder:
         Raises TextRefused if the window was rejected too often; a query gets a zero vector instead.
         """
         outcome = call.outcomes.get(window)
+        if outcome is None:
+            return
+
         if not isinstance(outcome, _Refusal):
-            if outcome is not None:
-                call.vectors[window] = outcome
-        elif (
-            len(outcome.replies) >= _REFUSALS_TO_HALVE
-            and outcome.find_usual()[0] in _MAYBE_TOO_LONG
-            and len(window.text) > _SHORTEST_WINDOW_CHARACTERS
-        ):
+            call.vectors[window] = outcome
+        elif outcome.suggests_too_long() and len(window.text) > _SHORTEST_WINDOW_CHARACTERS:
             halves = window.split(2)
             yield from self._embed_windows(halves, call)
             call.vectors[window] = _average_vectors(halves, call)
         elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
-            message = f"the embeddings endpoint rejected this text: {outcome.find_usual()[1]}"
+            message = f"the embeddings endpoint rejected this text: {outcome.find_usual().reason}"
             if not call.is_query:
                 raise TextRefused(message)
             _log.warning("falling back to keyword search, because %s", message)
@@ -215,8 +242,10 @@ class EndpointEmbedder:
 
     def _probe(self, call: _Call) -> _Paused[Matrix]:
         """Return the vector of a known-good text. Raises Unready with the endpoint's reason."""
-        while (reply := (yield from self._send([_HARMLESS], call))) is None:
-            pass
+        reply = None
+        while reply is None:
+            reply = yield from self._send([_HARMLESS], call)
+
         if vectors := self._read_vectors(reply, 1):
             return vectors[0]
         reason = self._explain(reply, [])
@@ -229,6 +258,7 @@ class EndpointEmbedder:
         if not call.is_query and time.monotonic() < self._circuit_open_until:
             raise Unready(self._outage)
         yield from self._wait_out_limit(call)
+
         request: Json = {"model": self._settings.model.removeprefix(API_PREFIX), "input": list(map("".join, batch))}
         if self._settings.embed_dimensions:
             request["dimensions"] = self._settings.embed_dimensions
@@ -241,10 +271,16 @@ class EndpointEmbedder:
                 self._batch_windows = len(batch) // 2
                 self._small_batches_until = time.monotonic() + _SMALL_BATCH_SECONDS
             raise self._report_outage(str(error)) from None
+
         delay = reply.choose_retry_delay(self._limits_in_a_row)
         if delay is None:
             self._limits_in_a_row = 0
             return reply
+        self._record_limit(batch, reply, delay)
+        return None
+
+    def _record_limit(self, batch: Sequence[_Window], reply: EndpointReply, delay: float) -> None:
+        """Pause all calls for `delay` seconds after a batch has hit a rate limit."""
         if self._limits_in_a_row:  # Waiting has not helped, so the batch may be larger than the whole quota.
             self._batch_windows = max(len(batch) // 2, 1)
         reason = self._explain(reply, [window.text for window in batch])
@@ -256,7 +292,6 @@ class EndpointEmbedder:
         )
         self._limits_in_a_row += 1
         self._limited_until = time.monotonic() + delay
-        return None
 
     def _wait_out_limit(self, call: _Call) -> _Paused[None]:
         while (seconds := self._limited_until - time.monotonic()) > 0:
@@ -279,13 +314,7 @@ class EndpointEmbedder:
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return None
         try:
-            entries = reply.body["data"]
-            # Some servers leave out an index of 0, and some number nothing.
-            numbered = any(entry.get("index") for entry in entries)
-            by_index = {
-                (entry.get("index") or 0) if numbered else position: entry["embedding"]
-                for position, entry in enumerate(entries)
-            }
+            by_index = _index_embeddings(reply.body["data"])
             rows = np.asarray_chkfinite([by_index[position] for position in range(count)], dtype=np.float32)
             _, dimension = rows.shape
         except (ValueError, LookupError, TypeError, AttributeError):
@@ -299,6 +328,13 @@ class EndpointEmbedder:
         if reply.status < HTTPStatus.MULTIPLE_CHOICES:
             return f"it did not return one vector of {self._settings.model} for each text"
         return self._endpoint.explain(reply, texts)
+
+
+def _index_embeddings(entries: Sequence[Json]) -> dict[int, list[float]]:
+    """Return the vectors of `[{"index": 0, "embedding": [0.1, …]}, …]` by the index of their text."""
+    if any(entry.get("index") for entry in entries):
+        return {entry.get("index") or 0: entry["embedding"] for entry in entries}  # Some servers leave out a 0.
+    return {index: entry["embedding"] for index, entry in enumerate(entries)}  # Some number nothing.
 
 
 def _post_in_steps(endpoint: ModelEndpoint, request: Json) -> _Paused[EndpointReply]:

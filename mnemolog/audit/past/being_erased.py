@@ -128,7 +128,7 @@ class HidingReader:
             self._learn_record(record)
 
     def _learn_record(self, record: FactRecord) -> None:
-        """If a record deletes or erases data, note which entry or owner it hides, and who wrote the record."""
+        """If a record deletes or erases data, record which entry or owner it hides, and who wrote the record."""
         kind = record.headers.get("ce_type", "")
         if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMING_TYPES):
             return

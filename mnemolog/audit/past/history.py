@@ -107,8 +107,8 @@ class HistoryEntry:
                 change["field"],
                 change.get("before"),
                 change.get("after"),
-                "before" not in change,
-                "after" not in change,
+                new="before" not in change,
+                gone="after" not in change,
             )
             for change in document["changes"]
         )
@@ -131,8 +131,7 @@ def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -
 
     for fact in sorted(facts, key=lambda fact: (fact.slot, fact.ordinal)):
         if attribution := hidden.get(fact_key(fact.stream, fact.version)):
-            identity = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, "erased-fact")
-            entries.append(HistoryEntry(*identity, str(fact.source), fact.time, None, fact.command, erased=attribution))
+            entries.append(_make_hidden_entry(fact, attribution))
             continue
 
         entries.append(_make_entry(fact, latest_fields))
@@ -198,10 +197,38 @@ def _make_entry(fact: Fact, latest_fields: dict[tuple[str, str], dict[str, Any]]
     )
 
 
-def _make_erased_entry(fact: Fact, erased_fact: Took, attribution: Attribution) -> HistoryEntry:
-    time = None if erased_fact.time is None else from_text(erased_fact.time)
-    identity = (fact.stream, erased_fact.version, fact.slot, erased_fact.ordinal, erased_fact.subject, "erased-fact")
-    return HistoryEntry(*identity, None, time, None, erased_fact.command, erased=attribution)
+def _make_hidden_entry(fact: Fact, attribution: Attribution) -> HistoryEntry:
+    """Return the entry of a fact that awaits erasure, without its type, actor and content."""
+    return HistoryEntry(
+        stream=fact.stream,
+        version=fact.version,
+        slot=fact.slot,
+        ordinal=fact.ordinal,
+        subject=fact.subject,
+        what="erased-fact",
+        position=str(fact.source),
+        time=fact.time,
+        actor=None,
+        command=fact.command,
+        erased=attribution,
+    )
+
+
+def _make_erased_entry(erasure: Fact, erased_fact: Took, attribution: Attribution) -> HistoryEntry:
+    """Return the entry of an erased fact, from what its erasure has kept."""
+    return HistoryEntry(
+        stream=erasure.stream,
+        version=erased_fact.version,
+        slot=erasure.slot,
+        ordinal=erased_fact.ordinal,
+        subject=erased_fact.subject,
+        what="erased-fact",
+        position=None,
+        time=None if erased_fact.time is None else from_text(erased_fact.time),
+        actor=None,
+        command=erased_fact.command,
+        erased=attribution,
+    )
 
 
 def _name_entity(fact: Fact, fields: Mapping[str, Any]) -> str:
@@ -210,8 +237,10 @@ def _name_entity(fact: Fact, fields: Mapping[str, Any]) -> str:
     All credentials share one subject.
     """
     credential = next((fields[name] for name in ("client", "token", "key") if name in fields), None)
-    credential = credential if fact.subject == "access" else None
-    return fact.subject if credential is None else f"{fact.payload.TYPE.split('-')[0]}/{credential}"
+    if fact.subject != "access" or credential is None:
+        return fact.subject
+    kind, _, _ = fact.payload.TYPE.partition("-")  # "access.token" of "access.token-created.v1"
+    return f"{kind}/{credential}"
 
 
 def _list_changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[Change]:
@@ -221,10 +250,11 @@ def _list_changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterat
             yield Change(name, None, value, new=True)
         elif before[name] != value:
             yield Change(name, before[name], value, new=False)
+
+    # A JSON object is replaced whole: fields that are not in the new one were removed.
+    replaced_roots = {name.partition(".")[0] for name in after}
     for name, value in before.items():
-        # A JSON object is replaced whole: fields that are not in the new one were removed.
-        root = name.partition(".")[0]
-        if name not in after and (root in after or any(path.startswith(f"{root}.") for path in after)):
+        if name not in after and name.partition(".")[0] in replaced_roots:
             yield Change(name, value, None, new=False, gone=True)
 
 
@@ -303,18 +333,26 @@ def _trim_common_ends(before: str, after: str) -> tuple[str, str]:
     if max(len(before), len(after)) <= _LONG_CHARACTERS:
         return before, after
 
-    shorter_length = min(len(before), len(after))
-    prefix_length = next((n for n in range(shorter_length) if before[n] != after[n]), shorter_length)
-    suffix_length = next(
-        (n for n in range(shorter_length - prefix_length) if before[-1 - n] != after[-1 - n]),
-        shorter_length - prefix_length,
-    )
+    prefix_length = _count_common(before, after)
+    suffix_length = _count_common(reversed(before[prefix_length:]), reversed(after[prefix_length:]))
     cut_start = max(0, prefix_length - _CONTEXT_CHARACTERS)
     cut_end = max(0, suffix_length - _CONTEXT_CHARACTERS)
-    return tuple(  # type: ignore[return-value]
-        ("…" if cut_start else "") + text[cut_start : len(text) - cut_end] + ("…" if cut_end else "")
-        for text in (before, after)
-    )
+    return _cut_ends(before, cut_start, cut_end), _cut_ends(after, cut_start, cut_end)
+
+
+def _count_common(left: Iterable[str], right: Iterable[str]) -> int:
+    """Count the equal characters up to the first difference."""
+    count = 0
+    for left_character, right_character in zip(left, right, strict=False):
+        if left_character != right_character:
+            break
+        count += 1
+    return count
+
+
+def _cut_ends(text: str, cut_start: int, cut_end: int) -> str:
+    """Replace so many characters at each end of a text by an ellipsis."""
+    return ("…" if cut_start else "") + text[cut_start : len(text) - cut_end] + ("…" if cut_end else "")
 
 
 def _clip_value(value: Any) -> str:

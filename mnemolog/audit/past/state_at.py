@@ -84,9 +84,8 @@ class PastRow:
             fields["metadata"] = canonical_json.loads(stored)
         if "text_version" in fields:
             fields["version"] = get_version(fields)
-        return {"kind": self.kind} | {
-            name: value for name, value in fields.items() if "sha256" not in name and name not in _VIEW_ONLY_FIELDS
-        }
+        shown = {name: value for name, value in fields.items() if not _is_view_only(name)}
+        return {"kind": self.kind, **shown}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,33 +123,34 @@ class PastState:
 
 @dataclass(slots=True)
 class _Slot:
-    """The ordinals that a replay has seen in a slot.
+    """The ordinals that a replay has seen in a slot."""
 
-    `last` is the last ordinal up to the moment, `first` the first after the moment, and `following` the next expected;
-    `holes` are the ranges of missing ordinals.
-    """
-
-    last: int = -1
-    first: int | None = None
-    following: int = 0
-    holes: list[tuple[int, int]] = field(default_factory=list)
-    """Each is (first, stop), without `stop` itself, in rising order."""
+    last_before: int = -1
+    """The last ordinal up to the moment."""
+    first_after: int | None = None
+    """The first ordinal after the moment."""
+    end: int = 0
+    """The ordinal after the highest."""
+    holes: list[range] = field(default_factory=list)
+    """The missing ordinals, in rising order."""
 
     def see(self, ordinal: int, *, covered: bool) -> None:
         """Record that a fact with this ordinal exists, and whether the moment covers it."""
         if covered:
-            self.last = max(self.last, ordinal)
-        elif self.first is None:
-            self.first = ordinal
-        if ordinal > self.following:
-            self.holes.append((self.following, ordinal))
-        self.following = max(self.following, ordinal + 1)
+            self.last_before = max(self.last_before, ordinal)
+        elif self.first_after is None:
+            self.first_after = ordinal
+
+        if ordinal > self.end:
+            self.holes.append(range(self.end, ordinal))
+        self.end = max(self.end, ordinal + 1)
 
     def holds(self, ordinal: int) -> bool:
         """Return whether the log still has the fact with this ordinal."""
         # Only the last hole that begins at or before the ordinal can contain it.
-        index = bisect_right(self.holes, (ordinal, self.following)) - 1
-        return ordinal < self.following and not (index >= 0 and ordinal < self.holes[index][1])
+        index = bisect_right(self.holes, ordinal, key=lambda hole: hole.start) - 1
+        is_in_hole = index >= 0 and ordinal in self.holes[index]
+        return ordinal < self.end and not is_in_hole
 
 
 async def replay_state(
@@ -185,10 +185,10 @@ async def replay_state(
                 for record in page:
                     replay.take(record)
 
-        uncompacted_keys = replay.held()
+        uncompacted_keys = replay.list_uncompacted()
         if uncompacted_keys <= erased:
             await hiding.caught_up(partition_numbers)
-            return replay.then(hiding)
+            return replay.build_state(hiding)
         erased |= uncompacted_keys
 
 
@@ -219,17 +219,14 @@ class _Replay:
 
         is_erasure = record.headers["ce_type"].split(".")[1] == "erased"
         is_about_owner = self._subject.owner is not None  # later facts name a stream's owner, too
-        if (
-            not (covered or is_erasure or is_about_owner)
-            or record.key in self._erased
-            or not self._subject.wants(record)
-        ):
+        is_relevant = covered or is_erasure or is_about_owner
+        if not is_relevant or record.key in self._erased or not self._subject.wants(record):
             return
 
         fact = decode_fact(record, linked=False)
         fields = dump_given(fact.payload) if is_about_owner else {}
         if fields.keys() >= _OWNER_FIELDS:
-            self._owners[fact.stream] = (fields["agent"], fields["invoker"]) == (self._subject.owner or ())[1:]
+            self._owners[fact.stream] = self._matches_owner(fields)
 
         if covered:
             self._folded.take(fact)
@@ -238,7 +235,7 @@ class _Replay:
         elif is_erasure:
             self._later_erasures.append(fact)
 
-    def held(self) -> set[str]:
+    def list_uncompacted(self) -> set[str]:
         """Return the keys of facts that were erased since the moment, but are still in the log."""
         return {
             fact_key(fact.stream, took.version)
@@ -248,7 +245,7 @@ class _Replay:
             if self._slots[fact.slot].holds(took.ordinal)
         }
 
-    def then(self, hiding: HidingReader) -> PastState:
+    def build_state(self, hiding: HidingReader) -> PastState:
         """Return the state at the moment. Entities that have been hidden or erased since are listed as lost."""
         state = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
@@ -274,20 +271,25 @@ class _Replay:
                 state.lost += self._list_lost(fact, fact.payload)
         return state
 
+    def _matches_owner(self, fields: Mapping[str, Any]) -> bool:
+        """Return whether these fields name the query's agent and invoker, or the query is for all owners."""
+        if self._subject.owner is None:
+            return True
+        _tenant, agent, invoker = self._subject.owner
+        return (fields["agent"], fields["invoker"]) == (agent, invoker)
+
     def _was_readable(self, row: PastRow, rows: Mapping[str, Any], erased_bounds: ErasedBelow) -> bool:
         """Return whether a row matches the query's owner and was readable: neither it nor a parent was hidden."""
         if "deleted" in row.fields or row.kind in _INTERNAL_KINDS:
             return False
         if row.fields.keys() >= _OWNER_FIELDS:
-            owner = (row.fields["agent"], row.fields["invoker"])
-            is_selected = self._subject.owner is None or self._subject.owner[1:] == owner
-            return is_selected and is_visible(row.fields, erased_bounds)
+            return self._matches_owner(row.fields) and is_visible(row.fields, erased_bounds)
         if row.kind in {"session", "event"}:
             session = rows.get(row.key.partition("/event/")[0])
+            if session is None:
+                return False
             is_single_stream = self._subject.stream is not None  # then the facts of its space were not read
-            return session is not None and (
-                is_single_stream or f"{_parse_tenant(row.key)}/space/{session['space']}" in rows
-            )
+            return is_single_stream or f"{_parse_tenant(row.key)}/space/{session['space']}" in rows
         return "id" in row.fields or row.kind == "policy"
 
     def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
@@ -297,25 +299,29 @@ class _Replay:
         """
         slot = self._slots[fact.slot]
         attribution = Attribution(fact.time, fact.actor, fact.command)
-        # Each version comes with whether it certainly existed at the moment.
-        versions_by_subject: dict[str, list[tuple[int, bool]]] = {}
+        versions_by_subject: dict[str, list[int]] = {}
+        sure_subjects = set()
         for took in erased.took:
-            has_times = took.time is not None and self._moment.time is not None
-            if has_times and took.time is not None and self._moment.time is not None:
-                existed = from_text(took.time) <= self._moment.time
-                sure = True
+            if took.time is not None and self._moment.time is not None:
+                may_have_existed = has_existed = from_text(took.time) <= self._moment.time
             else:
-                existed = slot.first is None or took.ordinal < slot.first
-                sure = took.ordinal <= slot.last
-            if existed:
-                versions_by_subject.setdefault(took.subject, []).append((took.version, sure))
+                may_have_existed = slot.first_after is None or took.ordinal < slot.first_after
+                has_existed = took.ordinal <= slot.last_before
 
+            if may_have_existed:
+                versions_by_subject.setdefault(took.subject, []).append(took.version)
+                if has_existed:
+                    sure_subjects.add(took.subject)
+
+        owned = self._subject.owner is None or fact.stream in self._owners
         for subject, versions in versions_by_subject.items():
-            if not self._subject.names(fact.stream, subject):
-                continue
-            sure = any(certain for _, certain in versions)
-            owned = self._subject.owner is None or fact.stream in self._owners
-            yield LostEntry(fact.stream, subject, tuple(version for version, _ in versions), attribution, sure, owned)
+            if self._subject.names(fact.stream, subject):
+                sure = subject in sure_subjects
+                yield LostEntry(fact.stream, subject, tuple(versions), attribution, sure, owned)
+
+
+def _is_view_only(field_name: str) -> bool:
+    return "sha256" in field_name or field_name in _VIEW_ONLY_FIELDS
 
 
 def _parse_tenant(key: str) -> str:

@@ -83,25 +83,32 @@ def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.
 
 def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
     """Yield a line for each message on which an erased memory has left a verdict."""
-    # By cited message: the memories whose last successor was removed, each with the time of its last change.
-    superseded: dict[str, dict[str, int]] = defaultdict(dict)
+    superseded = _map_superseded(states)
+    for subject, facts in histories.items():
+        recorded = _fold_verdicts(facts)
+        if not recorded:
+            continue
+
+        # `by` is the id of the message that decided a verdict. Withdrawing that message lifts the verdict.
+        in_force = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
+        message = message_of(subject)
+        retired_at = {}
+        for identifier in superseded.get(message, ()):
+            is_ended_wish = "outdated" in in_force and states[identifier].kind == "wish"
+            if "forgotten" in in_force or is_ended_wish:
+                retired_at[identifier] = histories[identifier][-1].time
+        yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: in_force}, memories=retired_at)
+
+
+def _map_superseded(states: verdicts.Family) -> dict[str, list[str]]:
+    """Return, by cited message, the memories whose last successor was removed. A backup may lack that successor."""
+    superseded = defaultdict(list)
     for identifier, state in states.items():
         latest = states[verdicts.follow_successors(identifier, states)[-1]]
-        if state.retired in SUPERSEDED and latest.retired == "removed":  # A backup may lack the successor.
+        if state.retired in SUPERSEDED and latest.retired == "removed":
             for cited in state.cites:
-                superseded[cited][identifier] = histories[identifier][-1].time
-
-    for subject, facts in histories.items():
-        if recorded := _fold_verdicts(facts):
-            message = message_of(subject)
-            # `by` is the id of the message that decided a verdict. Withdrawing that message lifts the verdict.
-            in_force = {name: by for name, by in recorded.items() if not _is_withdrawn(histories.get(entry(by), ()))}
-            memories = {
-                identifier: retired_at
-                for identifier, retired_at in superseded[message].items()
-                if "forgotten" in in_force or ("outdated" in in_force and states[identifier].kind == "wish")
-            }
-            yield VerdictLine(stream=facts[0].stream, subject=subject, messages={message: in_force}, memories=memories)
+                superseded[cited].append(identifier)
+    return superseded
 
 
 class VerdictPlanner:

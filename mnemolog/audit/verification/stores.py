@@ -64,7 +64,8 @@ class FoldedViews:
                     rows.setdefault(key, {})
                     places[key] = places.get(key, {}) | {family: (index, score)}
                 case Rescore(key, family, score) if family in places.get(key, ()):
-                    places[key] |= {family: (places[key][family][0], score)}
+                    index, _ = places[key][family]
+                    places[key] |= {family: (index, score)}
                 case Move(key) if key in places:
                     places[key] = {family: (op.rename(index), score) for family, (index, score) in places[key].items()}
                 case Unrank(key, family) if key in places:
@@ -112,7 +113,8 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
         return 0
 
     await fold_to(log, folded, partition, checkpoint.offset)
-    wrong_rows, wrong_indexes = await _describe_differences(views, folded, partition, None, None)
+    wrong_rows = await row_differences(views, folded, partition, rows=None)
+    wrong_indexes = await _index_differences(views, folded, partition, names=None)
 
     for _ in range(_ATTEMPTS):
         if not wrong_rows and not wrong_indexes:
@@ -122,9 +124,8 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
             differences.wrong(f"partition {partition}: the checkpoint of the views has moved backwards")
             break
         await fold_to(log, folded, partition, before.offset)
-        wrong_rows, wrong_indexes = await _describe_differences(
-            views, folded, partition, sorted(wrong_rows), sorted(wrong_indexes)
-        )
+        wrong_rows = await row_differences(views, folded, partition, sorted(wrong_rows))
+        wrong_indexes = await _index_differences(views, folded, partition, sorted(wrong_indexes))
         if before == await views.checkpoint(partition):
             break
 
@@ -151,47 +152,48 @@ async def row_differences(
     views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None
 ) -> dict[str, str]:
     """Return a sentence for each row that differs, by key. `rows` are the keys to compare, or None for all."""
+    if rows is not None and not rows:
+        return {}
+
     wrong: dict[str, str] = {}
     stored_keys = SpillingDict[None]()
-    if rows is None or rows:
-        compared = 0
-        async for row in views.rows(partition, rows):
-            compared += 1
-            if compared % _ROWS_AT_ONCE == 0:
-                await asyncio.sleep(0)
-            stored_keys[row.key] = None
-            if text := _compare_row(row, folded):
-                wrong[row.key] = text
+    compared = 0
+    async for row in views.rows(partition, rows):
+        compared += 1
+        if compared % _ROWS_AT_ONCE == 0:
+            await asyncio.sleep(0)
+        stored_keys[row.key] = None
+        if text := _compare_row(row, folded):
+            wrong[row.key] = text
 
-    missing = (key for key in (folded.rows if rows is None else rows) if key not in stored_keys and key in folded.rows)
-    return wrong | {key: f"row {key} is missing" for key in missing}
+    wanted_keys = folded.rows if rows is None else rows
+    for key in wanted_keys:
+        if key not in stored_keys and key in folded.rows:
+            wrong[key] = f"row {key} is missing"
+    return wrong
 
 
-async def _describe_differences(
-    views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None, indexes: Sequence[str] | None
-) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the differences as sentences: by key of the row, and by name of the index.
+async def _index_differences(
+    views: StoredViews, folded: FoldedViews, partition: int, names: Sequence[str] | None
+) -> dict[str, str]:
+    """Return a sentence for each index that differs, by name. `names` are those to compare, or None for all."""
+    if names is not None and not names:
+        return {}
 
-    `rows` and `indexes` name those to compare. None means all, and an empty sequence none.
-    """
-    wrong_rows = await row_differences(views, folded, partition, rows)
-
-    wrong_indexes: dict[str, str] = {}
-    expected_indexes = folded.indexes()
+    wrong: dict[str, str] = {}
+    expected = folded.indexes()
     stored_names = SpillingDict[None]()
-    if indexes is None or indexes:
-        async for index in views.indexes(partition, indexes):
-            stored_names[index.name] = None
-            if text := _compare_index(index, *expected_indexes.get(index.name, (0, 0))):
-                wrong_indexes[index.name] = text
+    async for index in views.indexes(partition, names):
+        stored_names[index.name] = None
+        digest, size = expected.get(index.name, (0, 0))
+        if text := _compare_index(index, digest, size):
+            wrong[index.name] = text
 
-    missing_names = (
-        name
-        for name in (expected_indexes if indexes is None else indexes)
-        if name not in stored_names and name in expected_indexes
-    )
-    wrong_indexes |= {name: f"index {name} is missing" for name in missing_names}
-    return wrong_rows, wrong_indexes
+    wanted_names = expected if names is None else names
+    for name in wanted_names:
+        if name not in stored_names and name in expected:
+            wrong[name] = f"index {name} is missing"
+    return wrong
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
@@ -263,16 +265,13 @@ def memories(folded: FoldedViews) -> Memories:
     for key in folded.rows:
         if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
             messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
-        elif (
-            "/memory/" in key
-            and "text_version" in (row := folded.rows[key])
-            and "changed" in folded.places.get(key, ())
-        ):
-            scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
+        elif "/memory/" in key and "text_version" in (row := folded.rows[key]):
             # A memory's score in the family "changed" is a fact's offset.
-            expected_vectors[row["id"]] = ExpectedVector(
-                row["text_version"], scope, row["content"], folded.places[key]["changed"][1]
-            )
+            place = folded.places.get(key, {}).get("changed")
+            if place is not None:
+                _index, offset = place
+                scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
+                expected_vectors[row["id"]] = ExpectedVector(row["text_version"], scope, row["content"], offset)
 
     removal_offsets.update((own_id(key), offset) for key, offset in folded.dropped.items())
     return Memories(expected_vectors, removal_offsets, folded.offset, messages)

@@ -23,8 +23,10 @@ from mnemolog.timezones import parse_timezone
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
-_AGO = re.compile(r"(\d{1,6}|an?|one)\s*(s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?")
-"""`90m`, `2 days ago` or `an hour ago`. The groups are the count and the unit."""
+_AGO = re.compile(
+    r"(?P<count>\d{1,6}|an?|one)\s*(?P<unit>s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?"
+)
+"""`90m`, `2 days ago` or `an hour ago`."""
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _ELAPSED_UNITS = frozenset({"s", "sec", "second", "m", "min", "minute", "h", "hour"})
 """These count elapsed time, even if the clocks have changed. Days and longer units count on the calendar."""
@@ -42,9 +44,8 @@ _DATES = (
 )
 _AMBIGUOUS = re.compile(r"\d{1,2}/\d{1,2}/\d{2,4}.*")
 """A date such as `01/02/2026`, which may begin with the day or the month."""
-_SECONDS_DIGITS, _MILLISECONDS_DIGITS = 10, 13
-"""Number of digits of a time in seconds, and in milliseconds, since 1970."""
-_MICROSECONDS_DIGITS = 16
+_MICROS_BY_DIGITS = {10: 1_000_000, 13: 1_000, 16: 1}
+"""The unit of a Unix time, by its length: seconds, milliseconds, or microseconds as in a published fact."""
 _NOON = 12
 _MONTHS_PER_YEAR = 12
 
@@ -107,24 +108,31 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
     With `until`, a day or a month means its end, or now if it is still running. Raises ValueError.
     """
     normalized = " ".join(text.split())
-    if normalized.isdecimal() and len(normalized) in {_SECONDS_DIGITS, _MILLISECONDS_DIGITS}:
-        return _describe_time(int(normalized) * (1_000_000 if len(normalized) == _SECONDS_DIGITS else 1_000), zone)
-    if normalized.isdecimal() and len(normalized) == _MICROSECONDS_DIGITS:  # the `time` of a published fact
-        return _describe_time(int(normalized), zone)
+    if normalized.isdecimal() and len(normalized) in _MICROS_BY_DIGITS:
+        return _describe_time(int(normalized) * _MICROS_BY_DIGITS[len(normalized)], zone)
 
-    exact = _parse_iso(normalized)
-    if exact is not None and exact.tzinfo is not None:
-        return ParsedTime(from_datetime(exact))
+    iso_time = _parse_iso(normalized)
+    if iso_time is not None:
+        if iso_time.tzinfo is not None:
+            return ParsedTime(from_datetime(iso_time))
+        return _describe_time(_resolve_local_time(iso_time, zone, late=until), zone)
 
-    local_text, zone = (normalized, zone) if exact is not None else _split_zone(normalized, zone)
+    phrase, zone = _split_zone(normalized, zone)
+    return _describe_time(_resolve_phrase(phrase.lower(), now, zone, until=until), zone)
+
+
+def _resolve_phrase(phrase: str, now: int, zone: tzinfo | None, *, until: bool) -> int:
+    """Return the timestamp of a phrase such as `now`, `2 hours ago` or `tuesday at 2pm`. Raises ValueError."""
+    if phrase in {"now", ""}:
+        return now
+
+    ago = _AGO.fullmatch(phrase)
+    if ago and ago["unit"] in _ELAPSED_UNITS:
+        seconds = _read_count(ago["count"]) * _UNIT_SECONDS[ago["unit"][0]]
+        return now - seconds * 1_000_000
+
     local_now = _to_local_time(now, zone).replace(tzinfo=None)
-    if local_text.lower() in {"now", ""}:
-        return _describe_time(now, zone)
-    if (ago := _AGO.fullmatch(local_text.lower())) and ago[2] in _ELAPSED_UNITS:
-        return _describe_time(now - _read_count(ago[1]) * _UNIT_SECONDS[ago[2][0]] * 1_000_000, zone)
-
-    span = _parse_span(local_text.lower(), local_now) if exact is None else _Span(exact)
-    return _describe_time(_resolve_span(span, now, zone, until=until), zone)
+    return _resolve_span(_parse_span(phrase, local_now), now, zone, until=until)
 
 
 def _resolve_span(span: _Span, now: int, zone: tzinfo | None, *, until: bool) -> int:
@@ -141,13 +149,11 @@ def _parse_iso(text: str) -> datetime | None:
     """Return a date with a time in ISO 8601; None for anything else, even for a date alone."""
     if len(text) <= len("2026-12-18") or not text[:4].isdecimal():
         return None
-    leap = re.fullmatch(r"(.*:\d{2}):60(.*)", text)  # a leap second, which Python does not support
+
     try:
-        return (
-            datetime.fromisoformat(text)
-            if leap is None
-            else datetime.fromisoformat(f"{leap[1]}:59{leap[2]}") + timedelta(seconds=1)
-        )
+        if leap := re.fullmatch(r"(.*:\d{2}):60(.*)", text):  # a leap second, which Python does not support
+            return datetime.fromisoformat(f"{leap[1]}:59{leap[2]}") + timedelta(seconds=1)
+        return datetime.fromisoformat(text)
     except ValueError:
         return None
 
@@ -168,7 +174,7 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
 def _parse_span(text: str, local_now: datetime) -> _Span:
     """Parse a day with or without a time, a month, or a time ago. Raises ValueError."""
     if match := _AGO.fullmatch(text):
-        return _Span(_subtract_duration(local_now, _read_count(match[1]), match[2]))
+        return _Span(_subtract_duration(local_now, _read_count(match["count"]), match["unit"]))
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: the order of day and month is ambiguous"
         raise _ExplainedMistake(message)
@@ -179,12 +185,9 @@ def _parse_span(text: str, local_now: datetime) -> _Span:
         day = _parse_day(" ".join(words[:count]), local_now)
         if day is not None:
             begin, end = day
-            rest = " ".join(words[count:])
-            return (
-                _Span(datetime.combine(begin, _parse_clock(rest)))
-                if rest
-                else _Span(_to_midnight(begin), _to_midnight(end))
-            )
+            if time_of_day := " ".join(words[count:]):
+                return _Span(datetime.combine(begin, _parse_clock(time_of_day)))
+            return _Span(_to_midnight(begin), _to_midnight(end))
     raise ValueError(text)
 
 
@@ -205,7 +208,8 @@ def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
                 return None
             month = int(parts["month"]) if name is None else _MONTHS.index(name[:3]) + 1
             first = date(int(parts["year"]), month, int(parts["day"] or 1))
-            return first, first + timedelta(days=1) if parts["day"] else _add_months(first, 1)
+            end = first + timedelta(days=1) if parts["day"] else _add_months(first, 1)
+            return first, end
     return None
 
 
@@ -217,9 +221,8 @@ def _read_count(text: str) -> int:
 def _subtract_duration(local_now: datetime, count: int, unit: str) -> datetime:
     """Subtract days or longer units: a day ago is the same local time of day, even if the clocks have changed."""
     if unit in {"month", "year"}:
-        return datetime.combine(
-            _add_months(local_now.date(), -count * (1 if unit == "month" else _MONTHS_PER_YEAR)), local_now.time()
-        )
+        months = count if unit == "month" else count * _MONTHS_PER_YEAR
+        return datetime.combine(_add_months(local_now.date(), -months), local_now.time())
     return local_now - timedelta(seconds=count * _UNIT_SECONDS[unit[0]])
 
 
@@ -241,16 +244,18 @@ def _add_months(day: date, count: int) -> date:
 def _parse_clock(text: str) -> time:
     """Parse a time of day. Raises ValueError."""
     match = _CLOCK.fullmatch({"noon": "12:00", "midnight": "0:00"}.get(text, text))
-    # A bare number is not a time: it needs minutes, or am or pm.
-    if match is None or (match[2] is None and match[5] is None):
+    if match is None:
+        raise ValueError(text)
+    hours, minutes, seconds, fraction, am_or_pm = match.groups(default="")
+    if not minutes and not am_or_pm:  # A bare number is not a time.
         raise ValueError(text)
 
-    hour = int(match[1])
-    if match[5]:
+    hour = int(hours)
+    if am_or_pm:
         if not 1 <= hour <= _NOON:
             raise ValueError(text)
-        hour = hour % _NOON + (_NOON if match[5] == "pm" else 0)
-    return time(hour, int(match[2] or 0), int(match[3] or 0), int((match[4] or "0").ljust(6, "0")))
+        hour = hour % _NOON + (_NOON if am_or_pm == "pm" else 0)
+    return time(hour, int(minutes or 0), int(seconds or 0), microsecond=int(fraction.ljust(6, "0")))
 
 
 def _to_midnight(day: date) -> datetime:

@@ -82,6 +82,7 @@ def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> 
             words[-1] += f"={argument}"
         else:
             words.append(_normalize_option(argument))
+
     # The subcommand's parser defines these options, so `--data d list` becomes `list --data d`.
     leading_options: list[str] = []
     while words and words[0].partition("=")[0] in _GLOBAL_OPTIONS:
@@ -103,7 +104,10 @@ def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> 
 
 def _normalize_option(text: str) -> str:
     match = _OPTION.fullmatch(text)
-    return text if match is None else f"--{match[2].replace('_', '-')}{match[3] or ''}"
+    if match is None:
+        return text
+    _dashes, name, value = match.groups(default="")
+    return f"--{name.replace('_', '-')}{value}"
 
 
 class Parser(argparse.ArgumentParser):
@@ -139,13 +143,9 @@ class Parser(argparse.ArgumentParser):
 
         Long aliases are ignored, as they would make it ambiguous.
         """
-        # Each candidate is a tuple that begins with the action and the option's name.
         candidates: Any = super()._get_option_tuples(option_string)
-        return [
-            candidate
-            for candidate in candidates
-            if candidate[1] not in self._aliases or not candidate[1].startswith("--")
-        ]
+        long_aliases = {name for name in self._aliases if name.startswith("--")}
+        return [(action, name, *rest) for action, name, *rest in candidates if name not in long_aliases]
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse the arguments, and remember which parser did so last.
@@ -169,15 +169,7 @@ class Parser(argparse.ArgumentParser):
 
     def _remove_named(self, words: list[str]) -> list[str]:
         """Remove positional arguments that are given by name, and remember their values."""
-        # Each positional gets the singular of its name, and that name's synonyms: `ids` can be given as `--id`.
-        positionals: dict[str, argparse.Action] = {}
-        for action in self._get_positional_actions():
-            if action.nargs != argparse.PARSER:
-                name = f"--{action.dest.removesuffix('s')}"
-                positionals |= dict.fromkeys(
-                    {name}.union(*(synonyms for synonyms in _OPTION_SYNONYMS if name in synonyms)), action
-                )
-
+        positionals = self._name_positionals()
         rest: list[str] = []
         while words and words[0] != "--":
             name, separator, value = words.pop(0).partition("=")
@@ -189,12 +181,24 @@ class Parser(argparse.ArgumentParser):
                     self.error(f"argument {name}: expected one argument")
                 value = words.pop(0)
 
-            values = self._get_values(positionals[name], [value])
-            earlier_values = self._named_positionals.get(positionals[name])
-            self._named_positionals[positionals[name]] = (
-                [*earlier_values, *values] if isinstance(earlier_values, list) else values
-            )
+            action = positionals[name]
+            parsed = self._get_values(action, [value])
+            earlier = self._named_positionals.get(action)
+            self._named_positionals[action] = [*earlier, *parsed] if isinstance(earlier, list) else parsed
         return rest + words
+
+    def _name_positionals(self) -> dict[str, argparse.Action]:
+        """Return the positional arguments by each option name that can stand for them, such as `--id` for `ids`."""
+        positionals = {}
+        for action in self._get_positional_actions():
+            if action.nargs == argparse.PARSER:  # a subcommand
+                continue
+            name = f"--{action.dest.removesuffix('s')}"
+            positionals[name] = action
+            for synonyms in _OPTION_SYNONYMS:
+                if name in synonyms:
+                    positionals.update(dict.fromkeys(synonyms, action))
+        return positionals
 
     def _get_positional_actions(self) -> list[argparse.Action]:
         """Return the positional arguments that were not given by name."""
@@ -226,11 +230,8 @@ class Parser(argparse.ArgumentParser):
         """Add this command's similar options, or its advice, to argparse's `unrecognized arguments: --users=ann`."""
         unknown = message.removeprefix("unrecognized arguments: ").split(" ")
         options = [name for name in self._option_string_actions if name.startswith("--")]
-        suggestions = [
-            suggestion
-            for argument in unknown
-            if argument.startswith("-") and (suggestion := _suggest_name(argument.partition("=")[0], options))
-        ]
+        unknown_options = [argument.partition("=")[0] for argument in unknown if argument.startswith("-")]
+        suggestions = [similar for name in unknown_options if (similar := _suggest_name(name, options))]
         if suggestions:
             return f"{message}; did you mean {' and '.join(suggestions)}?"
         if self.prog in _ADVICE and not unknown[0].startswith("-"):
@@ -243,7 +244,7 @@ def _suggest_name(typed: str, names: Sequence[str]) -> str | None:
     synonym = _COMMAND_SYNONYMS.get(typed.lower())
     if synonym is not None and synonym.partition(" ")[0] in names:
         return synonym
-    return next(iter(get_close_matches(typed.lower(), names, 1, 0.6)), None)
+    return next(iter(get_close_matches(typed.lower(), names, n=1, cutoff=0.6)), None)
 
 
 def configure_streams(*, as_json: bool) -> None:

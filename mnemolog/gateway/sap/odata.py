@@ -24,7 +24,7 @@ from mnemolog.service.slices import Slice
 MEMORY_FIELDS: Mapping[str, str] = {"agentID": "agent", "invokerID": "invoker"}
 MESSAGE_FIELDS: Mapping[str, str] = {**MEMORY_FIELDS, "messageGroup": "group", "role": "role"}
 _SEARCHABLE = ("content", "metadata")
-_TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*)*')|(?P<mark>[(),])")
+_TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*)*')|(?P<punctuation>[(),])")
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _OPTIONS = ("$filter", "$top", "$skip", "$count")
 _MAX_ROWS = (1 << 53) - 1
@@ -70,9 +70,9 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
         first = _expect(tokens, index, "word", "a condition")
         if first.value == "contains" and tokens[index + 1].value == "(":
             field = _expect(tokens, index + 2, "word", " or ".join(_SEARCHABLE), _SEARCHABLE)
-            _expect(tokens, index + 3, "mark", "a comma", (",",))
+            _expect(tokens, index + 3, "punctuation", "a comma", (",",))
             literal = _expect(tokens, index + 4, "text", "a text in single quotes")
-            _expect(tokens, index + 5, "mark", "a closing bracket", (")",))
+            _expect(tokens, index + 5, "punctuation", "a closing bracket", (")",))
             contains.append(Match(field.value, _unquote_token(literal)))
             index += 6
         else:

@@ -6,7 +6,6 @@ A *step* is a reply that calls tools, or a tool's result. A message is *gone* if
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from itertools import takewhile
 from typing import Any
 
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
@@ -17,7 +16,7 @@ from mnemolog.domain.model_apis.results import format_result
 from mnemolog.domain.refs import REF
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
-from mnemolog.integrations.langchain.prompts import is_question, is_spoken
+from mnemolog.integrations.langchain.prompts import find_last_reply, is_question, is_spoken
 from mnemolog.integrations.langchain.search import is_placeholder
 
 _HIDDEN = "[…]"
@@ -31,13 +30,15 @@ def is_step(message: object) -> bool:
 
 def list_unanswered(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
     """Return the user's messages after the model's last reply."""
-    return [*filter(is_question, takewhile(lambda message: not isinstance(message, AIMessage), chat[::-1]))][::-1]
+    return [message for message in chat[find_last_reply(chat) + 1 :] if is_question(message)]
 
 
 def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
     """Return the model's last reply and its results, if that reply calls tools."""
-    start = next((place for place in reversed(range(len(chat))) if isinstance(chat[place], AIMessage)), None)
-    return [] if start is None or not is_step(chat[start]) else [*filter(is_step, chat[start:])]
+    start = find_last_reply(chat)
+    if start < 0 or not is_step(chat[start]):
+        return []
+    return [message for message in chat[start:] if is_step(message)]
 
 
 def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
@@ -58,16 +59,18 @@ def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]
     received_by_key = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
     for step in steps:
-        if step.id and (received_step := received_by_key.get(_get_step_key(step))):
-            entries.append(
-                _describe(step if is_placeholder(step) else received_step) | {"metadata": {REF: make_ref(step.id)}}
-            )
-            if isinstance(step, ToolMessage) and step.status == "error":
-                entries[-1]["metadata"][FAILURE] = "failed"
-            if isinstance(received_step, AIMessage):
-                entries[-1]["tool_calls"] = [
-                    describe_call(call["id"], call["name"], call["args"]) for call in received_step.tool_calls
-                ]
+        received_step = received_by_key.get(_get_step_key(step))
+        if not step.id or received_step is None:
+            continue
+
+        entry = _describe(step if is_placeholder(step) else received_step)
+        entry["metadata"] = {REF: make_ref(step.id)}
+        if isinstance(step, ToolMessage) and step.status == "error":
+            entry["metadata"][FAILURE] = "failed"
+        if isinstance(received_step, AIMessage):
+            calls = received_step.tool_calls
+            entry["tool_calls"] = [describe_call(call["id"], call["name"], call["args"]) for call in calls]
+        entries.append(entry)
     return entries
 
 
@@ -113,11 +116,9 @@ def _describe(message: BaseMessage) -> dict[str, Any]:
         return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}
 
     text = fit_text(str(message.text), None)
-    return (
-        {"role": "assistant", "text": text}
-        if isinstance(message, AIMessage)
-        else {"role": "user", "text": text or "[message]"}
-    )
+    if isinstance(message, AIMessage):
+        return {"role": "assistant", "text": text}
+    return {"role": "user", "text": text or "[message]"}
 
 
 def _get_step_key(step: BaseMessage) -> str | None:

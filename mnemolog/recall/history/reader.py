@@ -8,7 +8,7 @@ from typing import cast
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.speech import extract_speech, needs_reply
-from mnemolog.domain.transcript import get_pending_mark
+from mnemolog.domain.transcript import get_pending_batch
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.left_steps import find_left_steps
 from mnemolog.projections.messages.table import MessageTable
@@ -81,7 +81,7 @@ class HitReader:
     async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
         """Return the rows, with None for each message that is still pending, and each step that an edit has left."""
         index = self._index
-        doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_mark(row)]
+        doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_batch(row)]
         pending_ids = set[str]().union(*await gather(read_pending([row], index.read_after) for row in doubtful))
         index.accepted_ids.update({row["id"] for row in doubtful} - pending_ids)
 

@@ -6,7 +6,7 @@ import re
 
 from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow
 from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.transcript import drop_pending, get_pending_mark
+from mnemolog.domain.transcript import drop_pending, get_pending_batch
 from mnemolog.projections.queries import StoreQueries
 
 _MAX_CHARACTERS = 120
@@ -19,7 +19,7 @@ async def find_first_line(queries: StoreQueries, tenant: str, span: Conversation
     """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
     if span.title:
         return None
-    if not get_pending_mark(span.first) and (line := _cut_line(span.first)):
+    if not get_pending_batch(span.first) and (line := _cut_line(span.first)):
         return line
     conversation = Filter(agent=span.first["agent"], invoker=span.first["invoker"], group=span.first["group"])
     rows = await queries.messages(tenant, conversation, 0, _OPENING_MESSAGES)

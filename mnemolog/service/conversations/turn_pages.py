@@ -33,7 +33,13 @@ class _Position(NamedTuple):
 
     def format(self) -> str:
         """Return the cursor that continues after this position: `<anchor>_<place>`, or just one if they are equal."""
-        return _SEPARATOR.join(f"{place.created}.{place.id}" for place in dict.fromkeys(self))
+        places = [self.place] if self.anchor == self.place else [self.anchor, self.place]
+        return _SEPARATOR.join(f"{place.created}.{place.id}" for place in places)
+
+
+class _Question(NamedTuple):
+    place: PageEnd
+    number: int
 
 
 class TurnPager:
@@ -44,8 +50,8 @@ class TurnPager:
         self._tenant = tenant
         self._chat = chat
         self._keep = keep
-        self._questions: dict[str, tuple[PageEnd, int] | None] = {}
-        """The place and the number of each question that was looked up, or None if there is no such question."""
+        self._questions: dict[str, _Question | None] = {}
+        """By id, each question that was looked up, or None if there is no such question."""
 
     async def read(self, limit: int, cursor: str | None, *, newest_first: bool) -> tuple[list[MessageRow], str | None]:
         """Return a page in the requested order, and the next cursor if there are more. Raises ServiceError.
@@ -53,7 +59,8 @@ class TurnPager:
         A page ends early once it would exceed `PAGE_BYTES`.
         """
         after = _parse_position(cursor)
-        found = await (self._find_older if newest_first else self._find_newer)(after, limit)
+        find = self._find_older if newest_first else self._find_newer
+        found = await find(after, limit)
 
         positions = sorted(found, reverse=newest_first)
         page: list[MessageRow] = []
@@ -71,16 +78,20 @@ class TurnPager:
         size = 0
         last: MessageRow | None = None  # It has filled the page. Beyond it, only replies to earlier questions count.
 
-        async for row in self._iterate(after and PageEnd(after.anchor.created, ""), newest_first=False):
+        start = PageEnd(after.anchor.created, "") if after else None
+        async for row in self._iterate(start, newest_first=False):
             if last and row["number"] > last["number"] + MOST_DISTANCE:
                 break
             position = await self._locate(row)
-            may_be_on_page = last is None or position.anchor <= _get_place(last)
-            if may_be_on_page and self._keep(row) and (after is None or position > after):
-                found[position] = row
-                size += measure_row(row)
-                if last is None and exceeds_page(len(found), size, limit):
-                    last = row
+            is_on_earlier_page = after is not None and position <= after
+            is_on_later_page = last is not None and position.anchor > _get_place(last)
+            if is_on_earlier_page or is_on_later_page or not self._keep(row):
+                continue
+
+            found[position] = row
+            size += measure_row(row)
+            if last is None and exceeds_page(len(found), size, limit):
+                last = row
         return found
 
     async def _find_older(self, before: _Position | None, limit: int) -> dict[_Position, MessageRow]:
@@ -89,7 +100,8 @@ class TurnPager:
         waiting = [*found]  # A reply counts only once its question is reached, as other messages may lie between.
         count = size = 0
 
-        async for row in self._iterate(before and PageEnd(before.anchor.created, _AFTER_ALL_IDS), newest_first=True):
+        start = PageEnd(before.anchor.created, _AFTER_ALL_IDS) if before else None
+        async for row in self._iterate(start, newest_first=True):
             position = await self._locate(row)
             if self._keep(row) and (before is None or position < before) and position not in found:
                 found[position] = row
@@ -120,7 +132,10 @@ class TurnPager:
         chat = replace(self._chat, newest_first=newest_first)
         while True:
             rows = await self._queries.messages(self._tenant, chat, 0, ROWS_AT_ONCE, after)
-            self._questions |= {row["id"]: (_get_place(row), row["number"]) for row in rows if row["role"] == "USER"}
+            for row in rows:
+                if row["role"] == "USER":
+                    self._questions[row["id"]] = _Question(_get_place(row), row["number"])
+
             for row in rows:
                 yield row
             if len(rows) < ROWS_AT_ONCE:
@@ -130,19 +145,19 @@ class TurnPager:
     async def _locate(self, row: MessageRow) -> _Position:
         """Return where a message is listed: under the question that it names, if that is near enough, or by itself."""
         place = _get_place(row)
-        if row["role"] != "USER" and "question" in row and (question := await self._find_question(row["question"])):
-            anchor, number = question
-            if 0 < row["number"] - number <= MOST_DISTANCE:
-                return _Position(anchor, place)
-        return _Position(place, place)
+        if row["role"] != "USER" and "question" in row:
+            question = await self._find_question(row["question"])
+            if question and 0 < row["number"] - question.number <= MOST_DISTANCE:
+                return _Position(anchor=question.place, place=place)
+        return _Position(anchor=place, place=place)
 
-    async def _find_question(self, identifier: str) -> tuple[PageEnd, int] | None:
+    async def _find_question(self, identifier: str) -> _Question | None:
         """Return the place and the number of a question of this conversation, or None."""
         if identifier not in self._questions:
             row = await self._queries.message(self._tenant, identifier)
             # A publisher may name any id.
             is_own = row and row["role"] == "USER" and Filter(row["agent"], row["invoker"], row["group"]) == self._chat
-            self._questions[identifier] = (_get_place(row), row["number"]) if row and is_own else None
+            self._questions[identifier] = _Question(_get_place(row), row["number"]) if row and is_own else None
         return self._questions[identifier]
 
 
@@ -154,7 +169,7 @@ def _parse_position(cursor: str | None) -> _Position | None:
     anchor, separator, place = cursor.partition(_SEPARATOR)
     anchor_end = parse_cursor(anchor)
     place_end = parse_cursor(place if separator else anchor)
-    return anchor_end and place_end and _Position(anchor_end, place_end)
+    return _Position(anchor_end, place_end) if anchor_end and place_end else None
 
 
 def _get_place(row: MessageRow) -> PageEnd:

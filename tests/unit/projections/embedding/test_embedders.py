@@ -301,8 +301,8 @@ def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pyte
             runs.append((self.name, len(inputs["input_ids"])))
             return self.session.run(names, inputs)
 
-    monkeypatch.setattr(onnx, "_by_one", Watched("one", onnx._by_one))
-    monkeypatch.setattr(onnx, "_by_all", Watched("all", onnx._by_all))
+    monkeypatch.setattr(onnx, "_serial_session", Watched("one", onnx._serial_session))
+    monkeypatch.setattr(onnx, "_parallel_session", Watched("all", onnx._parallel_session))
     texts = [f"text {n + 100} about tea" for n in range(40)]  # Texts of other lengths would not share a lot.
     onnx.embed(texts[:BATCH_TEXTS])
     assert runs == [("one", BATCH_TEXTS)]
@@ -316,7 +316,7 @@ def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pyte
 
 def test_what_cannot_be_embedded_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody gets rows that were never filled."""
-    inner, calls = onnx._by_one, iter(range(99))
+    inner, calls = onnx._serial_session, iter(range(99))
 
     class Failing:
         def run(self, names: Any, inputs: Any) -> Any:
@@ -324,7 +324,7 @@ def test_what_cannot_be_embedded_is_raised_to_the_caller(onnx: OnnxEmbedder, mon
                 raise MemoryError
             return inner.run(names, inputs)
 
-    monkeypatch.setattr(onnx, "_by_one", Failing())
+    monkeypatch.setattr(onnx, "_serial_session", Failing())
     with pytest.raises(MemoryError):
         onnx.embed([f"text number {n}" for n in range(100)])
 
@@ -336,7 +336,7 @@ def test_no_core_waits_while_texts_are_embedded_gradually(
     """Each core gets as many lots as the others, all of about one size. The others go on while the caller pauses."""
     sizes: list[int] = []
     monkeypatch.setattr(onnx, "_threads", 2)
-    session = onnx._by_one
+    session = onnx._serial_session
 
     class Counting:
         """Notes how many windows go through the model at once."""
@@ -346,7 +346,7 @@ def test_no_core_waits_while_texts_are_embedded_gradually(
             sizes.append(len(inputs["input_ids"]))
             return found
 
-    monkeypatch.setattr(onnx, "_by_one", Counting())
+    monkeypatch.setattr(onnx, "_serial_session", Counting())
     steps = onnx.encode_in_steps(
         [f"text {n + 100} about tea, a garden and the late train to Porto" for n in range(count)]
     )
@@ -361,14 +361,14 @@ def test_no_core_waits_while_texts_are_embedded_gradually(
 def test_closing_the_steps_stops_the_remaining_batches(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
     """If a gradual call is given up, its helpers stop after their current batch."""
     ran: list[int] = []
-    session = onnx._by_one
+    session = onnx._serial_session
 
     class Counting:
         def run(self, names: Any, inputs: Any) -> Any:
             ran.append(len(inputs["input_ids"]))
             return session.run(names, inputs)
 
-    monkeypatch.setattr(onnx, "_by_one", Counting())
+    monkeypatch.setattr(onnx, "_serial_session", Counting())
     steps = onnx.encode_in_steps([f"text {n} about tea" for n in range(2_000)])
     next(steps)
     steps.close()
@@ -381,6 +381,6 @@ def test_batches_are_embedded_after_the_models_files_have_gone(onnx, exported_mo
     link.symlink_to(folder_for(DEFAULT_MODEL, exported_models))
     loaded = OnnxEmbedder(link, threads=2)
     loaded.embed(SENTENCES[:1])
-    assert "_by_one" not in vars(loaded)
+    assert "_serial_session" not in vars(loaded)
     link.unlink()
     assert np.allclose(loaded.embed(SENTENCES), onnx.embed(SENTENCES), atol=1e-5)
