@@ -7,9 +7,10 @@ that erase ask here first. The cost grows with the held people's messages, not w
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from typing import NamedTuple
 
-from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.ids import partition_of, slot_in
 from mnemolog.projections.person_records import RecordFinder
@@ -39,15 +40,21 @@ async def find_evidence(store: Store, partitions: int, tenant: str) -> list[Evid
             for given in message.get("given") or ():
                 holders[given["id"]].add(user)
 
+    return [
+        Evidence(row["id"], row["agent"], row["created"], holders[row["id"]])
+        for row in await _read_memories(store, partitions, tenant, holders)
+        if row.get("invoker") == SHARED
+    ]
+
+
+async def _read_memories(store: Store, partitions: int, tenant: str, ids: Iterable[str]) -> list[Row]:
+    """Return the rows of those ids that name a memory."""
     keys_by_partition = defaultdict(list)
-    for identifier in holders:
+    for identifier in ids:
         keys_by_partition[partition_of(slot_in(identifier), partitions)].append(keys.memory(tenant, identifier))
 
-    rows = [
-        row
-        for partition, row_keys in keys_by_partition.items()
-        for start in range(0, len(row_keys), _ROWS_AT_ONCE)
-        for row in await store.rows(partition, row_keys[start : start + _ROWS_AT_ONCE])
-        if row and row.get("invoker") == SHARED
-    ]
-    return [Evidence(row["id"], row["agent"], row["created"], holders[row["id"]]) for row in rows]
+    rows: list[Row] = []
+    for partition, row_keys in keys_by_partition.items():
+        for start in range(0, len(row_keys), _ROWS_AT_ONCE):
+            rows += filter(None, await store.rows(partition, row_keys[start : start + _ROWS_AT_ONCE]))
+    return rows

@@ -94,6 +94,21 @@ async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
     return erasures[-1]
 
 
+def _count_entities(previews: Sequence[ErasurePreview], cascades: Sequence[Sequence[str]]) -> dict[str, int]:
+    """Count the named items that can be erased, and the memories that go with them. Each preview has a cascade."""
+    erasable_count = 0
+    learned: set[str] = set()
+    for preview, memory_ids in zip(previews, cascades, strict=True):
+        if preview.memories or preview.messages or preview.sessions or preview.spaces:
+            erasable_count += 1
+            learned.update(memory_ids)
+
+    counts: dict[str, int] = {previews[0].kind: erasable_count}
+    if learned:
+        counts["learned memories"] = len(learned)
+    return counts
+
+
 async def _print_preview(
     calls: TenantCalls,
     options: argparse.Namespace,
@@ -112,15 +127,7 @@ async def _print_preview(
             counts["spaces"] = first.spaces
         counts["usage records"] = first.usage_logs
     else:
-        erasable_ids = [
-            request["id"]
-            for request, preview in zip(requests, previews, strict=True)
-            if preview.memories or preview.messages or preview.sessions or preview.spaces
-        ]
-        learned = {memory for identifier in erasable_ids for memory in dependent_ids[identifier]}
-        counts = {first.kind: len(erasable_ids)}
-        if learned:
-            counts["learned memories"] = len(learned)
+        counts = _count_entities(previews, [dependent_ids[request["id"]] for request in requests])
 
     held = sorted({user for preview in previews for user in preview.held})
     _print_counts(options, counts, **({"held": held} if held else {}))

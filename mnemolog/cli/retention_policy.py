@@ -97,7 +97,7 @@ def _print_policy(policy: RetentionPolicy, *, as_json: bool) -> None:
         return
     for name, category in _CATEGORIES.items():
         days = getattr(policy, name)
-        period = "forever" if days is None else "for 1 day" if days == 1 else f"for {format_count(days, 'day')}"
+        period = "forever" if days is None else f"for {format_count(days, 'day')}"
         sys.stdout.write(f"{category} are kept {period}\n")
 
 

@@ -18,7 +18,7 @@ _WRAPPER = re.compile(
     r"|(?:local-command-|ide_|bash-)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
     re.MULTILINE,
 )
-_EDITOR_REQUEST = re.compile(r"^## My request( for Codex)?:\r?$", re.MULTILINE)
+_EDITOR_REQUEST = re.compile(r"^## My request(?P<codex> for Codex)?:\r?$", re.MULTILINE)
 _OTHER_SENDER = re.compile(
     r"<(?:task-notification|cross-session-message|teammate-message)[ >]"
     r"|\[(?:SYSTEM NOTIFICATION|SCHEDULED TASK|[^\]\n]{0,60}NOT USER INPUT)"
@@ -54,9 +54,11 @@ def extract_typed(prompt: str) -> str:
     """Return the part of a prompt that the person typed; "" if the prompt comes from a program or another agent."""
     prompt = prompt.strip()
     # Editors put the open tabs and the selection first. The selection may contain such a heading, so use the last.
-    headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading[1] or _is_from_editor(prompt)]
+    headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading["codex"] or _is_from_editor(prompt)]
     typed = strip_injected(prompt[headings[-1].end() :] if headings else prompt)
-    return "" if _OTHER_SENDER.match(prompt) or _OTHER_SENDER.match(typed) or _is_envelope(typed) else typed
+
+    is_from_program = _OTHER_SENDER.match(prompt) or _OTHER_SENDER.match(typed) or _is_envelope(typed)
+    return "" if is_from_program else typed
 
 
 def strip_injected(text: str) -> str:

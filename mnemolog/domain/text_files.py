@@ -65,20 +65,22 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 
     Raises Malformed if the file is not text, and LookupError if `encoding` is not a character encoding.
     """
-    decoder = None
-    pending_return = ""
-    for block in chain(blocks, [None]):
-        if decoder is None and block is not None:
-            detected_encoding, bom_length = _detect_encoding(block)
-            name = codecs.lookup(encoding or detected_encoding).name
-            if name in _NO_CHARSETS:
-                raise LookupError(name)
-            # Undecodable bytes become lone surrogates, which valid text never has, so `check_line` can locate them.
-            decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
-            block = block[bom_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
-        if decoder is None:
-            return
+    remaining = iter(blocks)
+    first = next(remaining, None)
+    if first is None:
+        return
 
+    detected_encoding, bom_length = _detect_encoding(first)
+    name = codecs.lookup(encoding or detected_encoding).name
+    if name in _NO_CHARSETS:
+        raise LookupError(name)
+    if name == detected_encoding:
+        first = first[bom_length:]
+    # Undecodable bytes become lone surrogates, which valid text never has, so `check_line` can locate them.
+    decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
+
+    pending_return = ""
+    for block in chain([first], remaining, [None]):  # None flushes the decoder.
         try:
             text = pending_return + decoder.decode(block or b"", final=block is None)
         except UnicodeError:

@@ -40,15 +40,12 @@ def render_page(document: dict[str, Any]) -> str:
             routes_by_tag[operation["tags"][0]].append(_Route(f"{method.upper()} {path}", operation))
 
     schemas = document["components"]["schemas"]
-    sections = [
-        *(
-            f'<h2 id="{escape(tag.replace(" ", "-"))}">{escape(tag)}</h2>'
-            + "\n".join(_render_route(route, schemas) for route in routes)
-            for tag, routes in routes_by_tag.items()
-        ),
-        '<h2 id="Types">Types</h2>',
-        *(_render_named_type(name, schemas[name]) for name in sorted(schemas)),
-    ]
+    sections = []
+    for tag, routes in routes_by_tag.items():
+        heading = f'<h2 id="{escape(tag.replace(" ", "-"))}">{escape(tag)}</h2>'
+        sections.append(heading + "\n".join(_render_route(route, schemas) for route in routes))
+    sections.append('<h2 id="Types">Types</h2>')
+    sections += [_render_named_type(name, schemas[name]) for name in sorted(schemas)]
 
     return _PAGE.format(
         title=escape(f"{document['info']['title']} {document['info']['version']}"),
@@ -65,7 +62,8 @@ def _render_index(tag: str, routes: list[_Route]) -> str:
         f"<td>{_render_text(operation['summary'])}"
         for name, operation in routes
     )
-    return f"<details{' open' * (tag in _FIRST_TAGS)}><summary>{escape(tag)}</summary><table>{rows}</table></details>"
+    opening = "<details open>" if tag in _FIRST_TAGS else "<details>"
+    return f"{opening}<summary>{escape(tag)}</summary><table>{rows}</table></details>"
 
 
 def _render_route(route: _Route, schemas: dict[str, Schema]) -> str:

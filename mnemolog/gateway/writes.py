@@ -39,19 +39,29 @@ async def honour_positions(call: Call) -> None:
     header = ",".join(call.request.headers.getlist(POSITION_HEADER))
     if not header.strip():
         return
-    tokens = [token.strip() for token in header.split(",")]
-    matches = [_TOKEN.fullmatch(token) for token in tokens]
-    positions = [(int(match[1]), Position(int(match[2]), int(match[3]))) for match in matches if match]
-    if len(positions) < len(matches) or len(positions) > MAX_POSITIONS or any(slot >= SLOTS for slot, _ in positions):
+
+    tokens = header.split(",")
+    positions = [parsed for token in tokens if (parsed := _parse_position(token.strip()))]
+    if len(positions) < len(tokens) or len(positions) > MAX_POSITIONS:
         message = (
             f"must be a position from an earlier response (slot/epoch:offset); at most {MAX_POSITIONS} are allowed"
         )
         raise invalid(message, "header", "Mnemolog-Position")
+
     wait = call.gateway.settings.position_wait
     # All positions share one deadline, so naming more of them does not lengthen the wait.
     deadline = asyncio.get_running_loop().time() + wait
     for slot, position in positions:
         await _wait_for_position(call.gateway, slot, position, deadline, wait)
+
+
+def _parse_position(token: str) -> tuple[int, Position] | None:
+    """Return the slot and the position in a token such as `812/0:17`, or None if it is invalid."""
+    match = _TOKEN.fullmatch(token)
+    if match is None:
+        return None
+    slot, epoch, offset = map(int, match.groups())
+    return (slot, Position(epoch, offset)) if slot < SLOTS else None
 
 
 async def _wait_for_position(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:

@@ -114,6 +114,7 @@ class _Hook(threading.Thread):
         if name not in (STARTS if event.get("agent_id") else EVENTS):
             self.output = {}
             return
+
         memory = locate_memory(options.data, options.to)
         self._state = HookState(memory, event["session_id"])
         if is_switched_off(event) or (name not in STARTS and is_unkept(event)):
@@ -121,6 +122,7 @@ class _Hook(threading.Thread):
             return
         if self._option_error:
             raise self._option_error
+
         user = options.user or ("local" if isinstance(memory, Path) else None)
         token = read_token(options.token_file, memory)
         caller = Caller(memory, options.tenant, time.monotonic() + self.timeout_seconds, token)

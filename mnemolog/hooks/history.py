@@ -15,7 +15,7 @@ from mnemolog.domain.speech import NEEDS_REPLY
 from mnemolog.domain.transcript import PENDING
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.state import HookState, TurnState, name_pending_batch
-from mnemolog.hooks.transcript import PromptStep, Transcript
+from mnemolog.hooks.transcript import Origin, PromptStep, Transcript
 
 
 class History:
@@ -112,10 +112,12 @@ class History:
         """Withdraw the turns in this range of the state. Those of a fork's parent stay in the parent."""
         turns = self._state.turns
         if since := next((turn["stored"] for turn in turns[start:end] if not turn["is_inherited"]), None):
-            # A blocked prompt is a single message. Rewound turns end just before the next turn, if there is one.
-            next_time = turns[end]["stored"] if end < len(turns) else None
-            until = since if turns[start]["is_pending"] else next_time and _step_back(next_time)
-            self._undo(since, until)
+            if turns[start]["is_pending"]:
+                self._undo(since, until=since)  # A blocked prompt is a single message.
+            elif end < len(turns) and (next_time := turns[end]["stored"]):
+                self._undo(since, until=_step_back(next_time))  # Rewound turns end just before the next turn.
+            else:
+                self._undo(since, until=None)
         self._state.drop_turns(start, end)
 
     def _undo(self, since: str, until: str | None) -> None:
@@ -140,10 +142,8 @@ class History:
         if parent is None:
             return
 
-        # Cut at the fork: after Claude Code's last step, or before Codex's ordinal. This copy is never saved.
-        steps = [turn["step"] for turn in parent.turns]
-        count = steps.index(origin.last_step) + 1 if origin.last_step and origin.last_step in steps else len(steps)
-        parent.drop_turns(count if origin.end is None else _count_before(parent.turns, origin.end), len(steps))
+        # This copy of the parent's state is never saved.
+        parent.drop_turns(_count_inherited(parent.turns, origin), len(parent.turns))
         state.inherit(parent)
 
 
@@ -162,6 +162,16 @@ def _has_reached_model(turn: TurnState, step: PromptStep | None, *, has_answered
     # A prompt that was typed during a turn may be blocked, and that turn still ends with an answer.
     may_be_same_turn = turn_id is None or turn["id"] is None or turn_id == turn["id"]
     return has_answered and turn["opens_turn"] and may_be_same_turn
+
+
+def _count_inherited(turns: list[TurnState], origin: Origin) -> int:
+    """Return how many of a parent's turns a fork has: those before Codex's ordinal, or up to Claude Code's step."""
+    if origin.end is not None:
+        return _count_before(turns, origin.end)
+    steps = [turn["step"] for turn in turns]
+    if origin.last_step and origin.last_step in steps:
+        return steps.index(origin.last_step) + 1
+    return len(turns)
 
 
 def _count_before(turns: list[TurnState], end: int) -> int:

@@ -48,10 +48,13 @@ def apply_own_settings(folder: Path) -> OwnSettings:
     # Skip the cache: a file's content may change, and a URL may contain a key.
     if any(name.endswith("_FILE") or "@" in value or "?" in value for name, value in variables.items()):
         return _read_settings(folder)
+
+    # The cache holds `[settings, has_key]`. The key itself is never saved, but put back from its variable.
     key = variables.get(_KEY_VARIABLE)
     with suppress(OSError, ValueError, TypeError):
         saved_settings, has_key = json.loads(_locate_saved(folder, variables).read_bytes())
         return _replace_key(OwnSettings(*saved_settings), key if has_key else None)
+
     settings = _read_settings(folder)
     used_key = json.loads(settings.program or "{}").get("extract_key")
     if used_key in {None, key}:

@@ -67,18 +67,19 @@ class Health:
         A role without partitions is a spare, which is no failure.
         """
         del request
-        ready = all(
-            role.joined and not any(condition.trouble for condition in role.conditions()) for role in self._roles
-        )
-        role_states = {
-            role.name: {str(condition.partition): condition.trouble or "works" for condition in role.conditions()}
-            if role.joined
-            else role.waiting
-            for role in self._roles
-        }
-        return web.json_response(
-            {"status": "ready" if ready else "not ready", **role_states}, status=200 if ready else 503
-        )
+        ready = True
+        role_states: dict[str, object] = {}
+        for role in self._roles:
+            if role.joined:
+                troubles = {str(condition.partition): condition.trouble for condition in role.conditions()}
+                role_states[role.name] = {partition: trouble or "works" for partition, trouble in troubles.items()}
+                ready = ready and not any(troubles.values())
+            else:
+                role_states[role.name] = role.waiting
+                ready = False
+
+        body = {"status": "ready" if ready else "not ready", **role_states}
+        return web.json_response(body, status=200 if ready else 503)
 
     async def _answer_metrics(self, request: web.Request) -> web.Response:
         """Return the metrics in Prometheus' text format, if the request has the token for them."""

@@ -45,7 +45,8 @@ def dismiss_lingering(sequencing: FileLock, acquire: Callable[[], bool] | None =
     try:
         while sequencing.read_label().endswith(f"({LINGERING})") and time.monotonic() < deadline:
             handover.acquire()
-            if acquire() if acquire else not sequencing.is_locked():
+            is_free = acquire() if acquire else not sequencing.is_locked()
+            if is_free:
                 return True
             time.sleep(_POLL_SECONDS)
     finally:

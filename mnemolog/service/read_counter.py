@@ -16,6 +16,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 
 from mnemolog.domain.ports.usage import HOUR, Action, LastUse, UsageFilter, UsageRecord, UsageScope, slot_of_scope
 from mnemolog.domain.values.ids import make_id
@@ -70,7 +71,9 @@ class Recorder:
         self.dropped = 0
         self._clock = clock
         self._entropy = entropy
-        self._mode = "queries" if queries else "counts" if counts else "off"
+        self._mode = "counts" if counts else "off"
+        if queries:
+            self._mode = "queries"
         self._max_records = most
         self._told_of_erasures = told_of_erasures
         """False if other processes erase without a call of `forget`."""
@@ -104,6 +107,7 @@ class Recorder:
         mode = mode or self._mode
         if mode == "off":
             return
+
         # Somebody may be checking an erasure, which must not store the name again (rule 5).
         if not result_count and hash((tenant, scope.invoker)) in self._erased:
             scope = UsageScope()
@@ -117,6 +121,7 @@ class Recorder:
                 if open_record is None:
                     self.dropped += 1
                     return
+
             self.recorded += 1
             open_record.calls += 1
             open_record.found += result_count
@@ -164,25 +169,30 @@ class Recorder:
         With `queries_in`, only their queries are about to be deleted.
         """
         with self.writing, self._lock:
-            if usage_filter.queries_in is not None:
-                for series in [
-                    series
-                    for series, open_record in self._rolling.items()
-                    if open_record.queries and usage_filter.fits(open_record.snapshot())
-                ]:
-                    self._rolling[series].queries = ()
-                    self._close_record(series)
-                return
-            if usage_filter.invoker is not None and usage_filter.agent is None:
-                # Only a hash is kept, so that the erased name does not stay in memory.
-                self._erased[hash((usage_filter.tenant, usage_filter.invoker))] = None
-                if len(self._erased) > self._max_records:
-                    del self._erased[next(iter(self._erased))]
-            for series in [
-                series for series, open_record in self._rolling.items() if usage_filter.fits(open_record.record)
-            ]:
-                del self._rolling[series]
-                self._changed.discard(series)
+            if usage_filter.queries_in is None:
+                self._forget_records(usage_filter)
+            else:
+                self._forget_queries(usage_filter)
+
+    def _forget_queries(self, usage_filter: UsageFilter) -> None:
+        for series, open_record in list(self._rolling.items()):
+            if open_record.queries and usage_filter.fits(open_record.snapshot()):
+                open_record.queries = ()
+                self._close_record(series)
+
+    def _forget_records(self, usage_filter: UsageFilter) -> None:
+        is_whole_user = usage_filter.invoker is not None and usage_filter.agent is None
+        if is_whole_user:
+            # Only a hash is kept, so that the erased name does not stay in memory.
+            self._erased[hash((usage_filter.tenant, usage_filter.invoker))] = None
+            if len(self._erased) > self._max_records:
+                oldest = next(iter(self._erased))
+                del self._erased[oldest]
+
+        matching = [series for series, open_record in self._rolling.items() if usage_filter.fits(open_record.record)]
+        for series in matching:
+            del self._rolling[series]
+            self._changed.discard(series)
 
     def anonymize(self, tenant: str, spared_users: Container[str | None]) -> None:
         """Remove scopes and queries from a tenant's records, except from those about the people in `spared_users`."""
@@ -230,12 +240,10 @@ class Recorder:
         idle_cutoff = self._clock() - HOUR
         with self._lock:
             self._uses_written |= {(use.tenant, use.actor): use.at for use in uses}
-            for credential in [
-                credential
-                for credential, last_use in self._last_uses.items()
-                if last_use < idle_cutoff and self._uses_written.get(credential) == last_use
-            ]:
-                del self._last_uses[credential], self._uses_written[credential]
+            for credential, last_use in list(self._last_uses.items()):
+                is_written = self._uses_written.get(credential) == last_use
+                if is_written and last_use < idle_cutoff:
+                    del self._last_uses[credential], self._uses_written[credential]
 
     def _close_record(self, series: _Series) -> None:
         """Stop counting reads in a record. Its unwritten changes are still written."""
@@ -243,7 +251,8 @@ class Recorder:
         if series in self._changed:
             record = open_record.record
             # The record moves to a series that no read can have, because its stream is the record's own key.
-            closed_series = (*series[:3], record.scope._replace(stream=record.key))
+            tenant, actor, action, _ = series
+            closed_series = (tenant, actor, action, record.scope._replace(stream=record.key))
             self._rolling[closed_series] = open_record
             self._changed.remove(series)
             self._changed.add(closed_series)
@@ -267,7 +276,7 @@ class Recorder:
 
     def _make_room(self) -> bool:
         """Evict one of the oldest written records. Return False if none can be evicted."""
-        for _, series in zip(range(_EVICTION_CANDIDATES), self._rolling, strict=False):
+        for series in islice(self._rolling, _EVICTION_CANDIDATES):
             if series not in self._changed and series not in self._being_written:
                 del self._rolling[series]
                 return True

@@ -42,6 +42,14 @@ class Index(NamedTuple):
     embedder: Embedder
 
 
+class _LoggedText(NamedTuple):
+    """The version of a memory's text that a fact has written. `key` is that of the memory's row."""
+
+    key: str
+    tenant: str
+    version: int
+
+
 class _Sample(NamedTuple):
     """A memory to search for."""
 
@@ -145,27 +153,28 @@ class Reindexer:
     async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
         """Return memories from the whole range that was indexed, whose texts have not changed since."""
         end = self._filled[partition]
-        # Cut the log at random offsets, and take the first text of each stretch as (row key, tenant, version).
-        drawn = set[tuple[str, str, int]]()
+        # Cut the log at random offsets, and take the first text of each stretch.
+        drawn = set[_LoggedText]()
         starts = {0, *(self._random.randrange(end) for _ in range(_SAMPLES - 1) if end)}
         for start, stop in pairwise([*sorted(starts), end]):
             if first := await self._find_first_text(partition, start, stop):
                 drawn.add(first)
 
         candidates = sorted(drawn)
-        rows = await self._store.rows(partition, [key for key, _, _ in candidates])
-        return [
-            _Sample(partition, row["id"], Scope(tenant, row["agent"], row["invoker"]), row["content"])
-            for (_, tenant, version), row in zip(candidates, rows, strict=True)
-            if row is not None and "agent" in row and row.get("text_version") == version
-        ]
+        rows = await self._store.rows(partition, [text.key for text in candidates])
+        samples = []
+        for text, row in zip(candidates, rows, strict=True):
+            if row is not None and "agent" in row and row.get("text_version") == text.version:
+                scope = Scope(text.tenant, row["agent"], row["invoker"])
+                samples.append(_Sample(partition, row["id"], scope, row["content"]))
+        return samples
 
-    async def _find_first_text(self, partition: int, start: int, stop: int) -> tuple[str, str, int] | None:
-        """Return the key, tenant and version of the first memory text in a range, paging past runs of messages."""
+    async def _find_first_text(self, partition: int, start: int, stop: int) -> _LoggedText | None:
+        """Return the first memory text in a range, paging past runs of messages."""
         while start < stop and (records := await self._log.facts(partition, start, min(stop - start, _PAGE_FACTS))):
             texts, _ = changes([record for record in records if record.offset < stop])
             for identifier, (tenant, version, _) in texts.items():
-                return keys.memory(tenant, identifier), tenant, version
+                return _LoggedText(keys.memory(tenant, identifier), tenant, version)
             start = records[-1].offset + 1
         return None
 

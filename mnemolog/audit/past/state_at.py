@@ -237,13 +237,13 @@ class _Replay:
 
     def list_uncompacted(self) -> set[str]:
         """Return the keys of facts that were erased since the moment, but are still in the log."""
-        return {
-            fact_key(fact.stream, took.version)
-            for fact in self._later_erasures
-            if isinstance(fact.payload, Erased)
-            for took in fact.payload.took
-            if self._slots[fact.slot].holds(took.ordinal)
-        }
+        keys: set[str] = set()
+        for fact in self._later_erasures:
+            if isinstance(fact.payload, Erased):
+                slot = self._slots[fact.slot]
+                remaining = [took for took in fact.payload.took if slot.holds(took.ordinal)]
+                keys.update(fact_key(fact.stream, took.version) for took in remaining)
+        return keys
 
     def build_state(self, hiding: HidingReader) -> PastState:
         """Return the state at the moment. Entities that have been hidden or erased since are listed as lost."""

@@ -66,8 +66,12 @@ class EmbeddingCheck:
     def _compare_batch(self) -> None:
         """Embed the batch's texts, and record the wrong vectors. Vectors that are only close await `_find_swapped`."""
         batch, self._batch = self._batch, []
+        if not batch:
+            return
+
+        vectors = self._embed([text for _, text in batch])
         unequal = []
-        for (point, text), vector in zip(batch, self._embed([text for _, text in batch]) if batch else [], strict=True):
+        for (point, text), vector in zip(batch, vectors, strict=True):
             cosine = _compute_cosine(point.vector, vector)
             if cosine >= _EQUAL_COSINE:
                 continue
@@ -79,11 +83,10 @@ class EmbeddingCheck:
         # A close vector is right if it equals the other precision's (rule 1). The rest may have been swapped.
         if unequal and self._embed_in_other_precision:
             other_vectors = self._embed_in_other_precision([text for _, text, _ in unequal])
-            self._close += [
-                _CloseVector(point.id, _normalise(point.vector), np.stack([_normalise(vector), _normalise(other)]))
-                for (point, _, vector), other in zip(unequal, other_vectors, strict=True)
-                if _compute_cosine(point.vector, other) < _EQUAL_COSINE
-            ]
+            for (point, _, vector), other in zip(unequal, other_vectors, strict=True):
+                if _compute_cosine(point.vector, other) < _EQUAL_COSINE:
+                    expected = np.stack([_normalise(vector), _normalise(other)])
+                    self._close.append(_CloseVector(point.id, _normalise(point.vector), expected))
 
     def _find_swapped(self) -> None:
         """Record as wrong each close vector that equals an expected one: that is never its own text's (rule 3)."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages, retry_if_disturbed
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
@@ -45,6 +45,12 @@ class PartitionReport:
     rows: int | None = None
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
     strays: Sequence[int] = ()
+
+
+class _Attempt(NamedTuple):
+    report: PartitionReport
+    folded: FoldedViews
+    has_sound_chains: bool
 
 
 class ParallelVerifier(Protocol):
@@ -87,8 +93,10 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
     sizes_by_slot: dict[int, list[int]] = {}
     for head in signed_heads:
         sizes_by_slot.setdefault(head.slot, []).append(head.facts)
+
     walk = ChainCheck(partition, check.partitions, report.found, sizes_by_slot)
     await continue_check(log, walk, check.on_progress)
+
     current_heads: Mapping[int, tuple[int, bytes]] = walk.heads()
     for head in signed_heads:
         size, _ = current_heads.get(head.slot, (0, b""))
@@ -98,6 +106,7 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
             )
         elif walk.root(head.slot, head.facts) != head.root:
             report.found.wrong(f"slot {head.slot}: its first {head.facts} facts do not match {head.name}")
+
     report.facts = walk.facts
     if isinstance(log, OpenLog):
         report.strays = log.list_strays(partition)
@@ -128,7 +137,7 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
     return await retry_if_disturbed(attempt)
 
 
-async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews, bool]:
+async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
     """Verify once; also return whether the chains are sound. If they are not, nothing else is checked.
 
     An erasure cannot be the cause of unsound chains.
@@ -138,20 +147,21 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[Partit
     report, summary = await walk_chains(log, partition, check)
     folded = FoldedViews(check.project)
     if report.found.count:
-        return report, folded, False
+        return _Attempt(report, folded, has_sound_chains=False)
     end = await _find_fold_end(partition, check, summary.end)
 
     def fold_fact(fact: Fact) -> None:
         if fact.offset < end:
             folded.take(fact)
 
-    _add_derivation(
-        report, *await rederive_facts(log, SlotShare(partition, check.partitions), check, summary, fold_fact)
-    )
+    all_slots = SlotShare(partition, check.partitions)
+    counts, differences = await rederive_facts(log, all_slots, check, summary, fold_fact)
+    _add_derivation(report, counts, differences)
+
     folded.offset = end
     if check.views is not None:
         report.rows = await compare(log, check.views, folded, partition, report.found)
-    return report, folded, True
+    return _Attempt(report, folded, has_sound_chains=True)
 
 
 async def _find_fold_end(partition: int, check: Check, end: int) -> int:
@@ -178,7 +188,7 @@ def _add_derivation(report: PartitionReport, counts: DerivationCounts, differenc
 
 async def _verify_in_parallel(
     log: Facts, partition: int, check: Check, parallel_verifier: ParallelVerifier
-) -> tuple[PartitionReport, FoldedViews, bool]:
+) -> _Attempt:
     """Fold and compare the views here, while other processes check the chains and decide the commands again.
 
     If the chains are wrong, only that is reported, and the other results are dropped.
@@ -190,7 +200,7 @@ async def _verify_in_parallel(
     try:
         report, summary = await parallel_verifier.walk_chains(partition, check.heads)
         if report.found.count:
-            return report, FoldedViews(check.project), False
+            return _Attempt(report, FoldedViews(check.project), has_sound_chains=False)
         deriving = asyncio.ensure_future(parallel_verifier.rederive_facts(partition, summary))
         tasks.append(deriving)
         parts, report.rows = await asyncio.gather(deriving, comparing)
@@ -198,10 +208,11 @@ async def _verify_in_parallel(
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
     for counts, share_differences in parts:
         _add_derivation(report, counts, share_differences)
     report.found.add(differences)
-    return report, folded, True
+    return _Attempt(report, folded, has_sound_chains=True)
 
 
 async def _compare_views(

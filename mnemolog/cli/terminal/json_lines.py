@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from mnemolog.domain.integrity import canonical_json
@@ -38,22 +38,24 @@ class Document(NamedTuple):
 def documents(lines: Iterator[str]) -> Iterator[Document]:
     """Yield the objects in the lines of a file."""
     numbered = ((number, line) for number, line in enumerate(lines, 1) if not _is_comment(line))
-    first = next(numbered, None)
-    if first is None:
+    head = list(islice(numbered, 2))
+    if not head:
         return
 
-    # The first two lines decide the format. An unfinished object followed by a complete one is a broken line of JSON
-    # Lines, not the start of a multi-line object.
-    second = next(numbered, None)
-    all_lines = chain([entry for entry in (first, second) if entry is not None], numbered)
-    if first[1].lstrip().startswith("[") or (
-        _is_unfinished_object(first[1]) and (second is None or not _is_complete_object(second[1]))
-    ):
-        yield from _parse_document(list(all_lines))
-        return
+    if _begins_document([line for _, line in head]):
+        yield from _parse_document([*head, *numbered])
+    else:
+        for number, line in chain(head, numbered):
+            yield _parse_line(number, line)
 
-    for number, line in all_lines:
-        yield _parse_line(number, line)
+
+def _begins_document(head: list[str]) -> bool:
+    """Tell from a file's first two lines whether it is an array or has objects of several lines, unlike JSON Lines."""
+    first, *following = head
+    if first.lstrip().startswith("["):
+        return True
+    # An unfinished object followed by a complete one is a broken line of JSON Lines.
+    return _is_unfinished_object(first) and not any(map(_is_complete_object, following))
 
 
 def _is_comment(line: str) -> bool:

@@ -151,10 +151,8 @@ def refusal(
     new_strategies = fold_strategies(reader, new)
     old_strategies = state.strategies if state else ()
 
-    unending_types = {strategy.type for strategy in old_strategies if strategy.trigger == "never"}
-    if not rules.never_allowed and any(
-        candidate.trigger == "never" and candidate.type not in unending_types for candidate in new_strategies
-    ):
+    adds_never = _list_unending(new_strategies) - _list_unending(old_strategies)
+    if adds_never and not rules.never_allowed:
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
 
     # `mark` is the hash of a strategy's JSON.
@@ -165,3 +163,8 @@ def refusal(
             detail = f"the lifecycle strategy {fired_type} has been executed and cannot be changed; send it unchanged"
             return Rejected(Reason.STRATEGY_EXECUTED, detail)
     return None
+
+
+def _list_unending(strategies: Sequence[Strategy]) -> set[str]:
+    """Return the types of the strategies with the trigger `never`."""
+    return {strategy.type for strategy in strategies if strategy.trigger == "never"}

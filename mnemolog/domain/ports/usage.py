@@ -117,11 +117,20 @@ class UsageFilter:
             and self.invoker in {None, scope.invoker}
             and scope.invoker not in self.spared
             and self.actor in {None, record.actor}
-            and (self.stream is None or (scope.stream or "").split("/")[-1] == self.stream.split("/")[-1])
+            and self._fits_stream(scope.stream or "")
             and (self.since is None or record.first >= self.since)
             and (self.before is None or record.first < self.before)
-            and (self.queries_in is None or (bool(record.queries) and slot_in(record.key) == self.queries_in))
+            and self._fits_queries(record)
         )
+
+    def _fits_stream(self, stream: str) -> bool:
+        """Compare the ids at the ends of the streams' names, since either may be a bare id."""
+        return self.stream is None or stream.rpartition("/")[-1] == self.stream.rpartition("/")[-1]
+
+    def _fits_queries(self, record: UsageRecord) -> bool:
+        if self.queries_in is None:
+            return True
+        return bool(record.queries) and slot_in(record.key) == self.queries_in
 
     @property
     def slot(self) -> int | None:

@@ -6,6 +6,8 @@ of Python. This reader only follows each page's list of cells and skips free pag
 
 from __future__ import annotations
 
+import math
+import os
 import struct
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -56,7 +58,7 @@ class PageFile:
         header = _read_at(database, 0, _FILE_HEADER_BYTES)
         size = int.from_bytes(header[16:18])
         self.page_bytes = size if header.startswith(_MAGIC) and size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
-        self.page_count = -(-database.seek(0, 2) // self.page_bytes)  # rounded up
+        self.page_count = math.ceil(database.seek(0, os.SEEK_END) / self.page_bytes)
         self._frames: dict[int, int | None] = {}
         """By page number, where its newest version starts in the write-ahead log; None if that version is damaged."""
         self._index_log()
@@ -90,7 +92,7 @@ class PageFile:
         previous_checksum = header[24:]
 
         frame_bytes = _FRAME_HEADER_BYTES + self.page_bytes
-        end = self._log.seek(0, 2)
+        end = self._log.seek(0, os.SEEK_END)
         starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
         if starts and _compute_checksum(header[:24], bytes(8), order) != previous_checksum:
             # The header is damaged, so take the salts from the first frame that has any.
@@ -112,8 +114,11 @@ class PageFile:
             intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], previous_checksum, order) == frame[16:24]
             previous_checksum = frame[16:24]
             follows_gap = False
-            uncommitted[number] = start + _FRAME_HEADER_BYTES if intact else None
-            damaged += not intact
+            if intact:
+                uncommitted[number] = start + _FRAME_HEADER_BYTES
+            else:
+                uncommitted[number] = None
+                damaged += 1
 
             if pages_after_commit:
                 self._frames |= uncommitted

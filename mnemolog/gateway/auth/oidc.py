@@ -122,23 +122,16 @@ async def verify_token(
         unverified_claims = jwt.decode(credential, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return Invalid()
-    if (claimed_issuer := unverified_claims.get("iss")) != issuer.url:  # A foreign token must not trigger a key lookup.
-        return (
-            Invalid()
-            if claimed_issuer is None
-            else Invalid(f"it is from the issuer {_shorten_for_log(claimed_issuer)}, not {issuer.url!r}")
-        )
 
-    identifier = header.get("kid")
-    if not isinstance(identifier, str | None):
-        return Invalid("its key has no valid id")
-    key = await issuer.keys.key(identifier)
-    if key is None:
-        return Invalid(f"the issuer does not publish its key {_shorten_for_log(identifier)}")
-    if not isinstance(algorithm := header.get("alg"), str) or algorithm not in key.algorithms:
-        return Invalid(
-            f"it is signed with {_shorten_for_log(algorithm)}, but its key is for {', '.join(sorted(key.algorithms))}"
-        )
+    claimed_issuer = unverified_claims.get("iss")
+    if claimed_issuer is None:
+        return Invalid()
+    if claimed_issuer != issuer.url:  # A foreign token must not trigger a key lookup.
+        return Invalid(f"it is from the issuer {_shorten_for_log(claimed_issuer)}, not {issuer.url!r}")
+
+    key = await _find_key(issuer, header)
+    if isinstance(key, Invalid):
+        return key
 
     # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
@@ -160,6 +153,23 @@ async def verify_token(
 
     time_problem = _explain_untimely(claims, now // SECOND)
     return Invalid(time_problem) if time_problem else claims
+
+
+async def _find_key(issuer: Issuer, header: Mapping[str, Any]) -> IssuerKey | Invalid:
+    """Return the key that a header such as `{"kid": "k1", "alg": "RS256"}` names, if it is for that algorithm."""
+    identifier = header.get("kid")
+    if not isinstance(identifier, str | None):
+        return Invalid("its key has no valid id")
+    key = await issuer.keys.key(identifier)
+    if key is None:
+        return Invalid(f"the issuer does not publish its key {_shorten_for_log(identifier)}")
+
+    algorithm = header.get("alg")
+    if not isinstance(algorithm, str) or algorithm not in key.algorithms:
+        return Invalid(
+            f"it is signed with {_shorten_for_log(algorithm)}, but its key is for {', '.join(sorted(key.algorithms))}"
+        )
+    return key
 
 
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
@@ -189,19 +199,21 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
         return Invalid(f"it has no valid claim {' and '.join(invalid_claims)}; it has {', '.join(sorted(claims))}")
     if issuer.tenants and tenant not in issuer.tenants:
         return Invalid(f"MNEMOLOG_OIDC_TENANTS does not include its tenant {_shorten_for_log(tenant)}")
-    roles_claim = claim(claims, issuer.roles)
-    roles = (
-        roles_claim.split()
-        if isinstance(roles_claim, str)
-        else roles_claim
-        if isinstance(roles_claim, list | dict)
-        else []
-    )
-    rights = {right for role, right in ROLES.items() if role in roles}
+
+    rights = _read_rights(claim(claims, issuer.roles))
     identity = str(tenant), actor(issuer.url, str(subject))
     if "program" in rights:
         return Principal(*identity, rights=frozenset(rights), opens_as=str(user))
     return Principal(*identity, str(user), frozenset(rights | {"person"}))
+
+
+def _read_rights(roles: object) -> set[Right]:
+    """Return the rights that a claim grants. Its roles are the words of a text, a list, or the keys of an object."""
+    if isinstance(roles, str):
+        roles = roles.split()
+    if not isinstance(roles, list | dict):
+        return set()
+    return {right for role, right in ROLES.items() if role in roles}
 
 
 def actor(issuer: str, subject: str) -> str:

@@ -19,12 +19,17 @@ from mnemolog.integrations.google_adk.events import extract_text
 _MAX_SEARCHES = 10_000
 
 
+class _Result(NamedTuple):
+    id: str
+    version: int
+    conversation: str | None
+
+
 class _Search(NamedTuple):
     owner: tuple[str, str]
     query_hash: int
     timestamp: float
-    results: list[tuple[str, int, str | None]]
-    """The id and version of each result, and a message's conversation."""
+    results: list[_Result]
 
 
 class SearchLog:
@@ -36,7 +41,8 @@ class SearchLog:
     def record(self, user: str, agent: str, query: str, items: Iterable[Entry | ContextItem]) -> None:
         """Record the results of a search."""
         results = [
-            (item.id, item.version, item.conversation if isinstance(item, ContextItem) else None) for item in items
+            _Result(item.id, item.version, item.conversation if isinstance(item, ContextItem) else None)
+            for item in items
         ]
         self._searches.append(_Search((user, agent), _hash_query(query), time.time(), results))
 
@@ -48,6 +54,8 @@ class SearchLog:
         for search in self._searches.copy():  # Another thread may append.
             if search.owner == (user, agent):
                 searches[search.query_hash].append(search)
+
+        # By invocation: when it began, and an ordered set of the ids and versions that its searches have found.
         start_times: dict[str, float] = {}
         sources: dict[str, dict[tuple[str, int], None]] = defaultdict(dict)
         given = {}
@@ -57,14 +65,14 @@ class SearchLog:
             if event.author != "user" and found:
                 given[event.id] = [{"id": item_id, "version": version} for item_id, version in [*found][-MOST_GIVEN:]]
             for query in _list_queries(event):
-                found |= dict.fromkeys(
-                    (item_id, version)
-                    for search in searches[_hash_query(query)]
-                    if search.timestamp >= start_time
-                    for item_id, version, conversation in search.results
-                    if conversation != session_id
-                )
+                for result in _list_results(searches[_hash_query(query)], since=start_time):
+                    if result.conversation != session_id:
+                        found[result.id, result.version] = None
         return given
+
+
+def _list_results(searches: Iterable[_Search], since: float) -> list[_Result]:
+    return [result for search in searches if search.timestamp >= since for result in search.results]
 
 
 def _list_queries(event: Event) -> list[str]:

@@ -40,14 +40,18 @@ class SessionWriter:
         given = searches.find_given(self._user, self._agent, self._address["name"], events)
         # The whole session is sent after each turn, so the answers that are stored go without their sources.
         stored_ids = {event.id for event in events if has_words(event)} - {event.id for event in new}
-        messages = [
-            {**message, "was_stored": event.id in earlier_ids}
-            for event in {event.id: event for event in events}.values()
-            for message in describe_event(event, metadata, None if event.id in stored_ids else given.get(event.id))
-        ]
+
+        messages = []
+        distinct_events = {event.id: event for event in events}
+        for event in distinct_events.values():
+            sources = None if event.id in stored_ids else given.get(event.id)
+            was_stored = event.id in earlier_ids
+            messages += [{**message, "was_stored": was_stored} for message in describe_event(event, metadata, sources)]
+
         rewound_refs = [message["ref"] for event in rewound for message in describe_event(event, {})]
         for refs in split_batches(rewound_refs, turns.MOST_HELD):
             await self._memory.send(turns.sync([], discarded=refs, **self._address))
+
         # Only a rewind that was taken back needs `is_whole`. Otherwise, an outdated session would look like a fork.
         states = await self._sync(messages, store=True, is_whole=bool(rewound))
         return sum(held.state == "gone" for held in states)

@@ -42,9 +42,8 @@ def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[A
     for place, message in reversed([*enumerate(messages)]):
         content = [message.content] if isinstance(message.content, str) else message.content
         blocks = [{"type": "text", "text": block} if isinstance(block, str) else block for block in content]
-        if texts := [
-            number for number, block in enumerate(blocks) if block.get("type") == "text" and block["text"].strip()
-        ]:
+        texts = [number for number, block in enumerate(blocks) if block.get("type") == "text" and block["text"].strip()]
+        if texts:
             blocks[texts[-1]] = {_CACHE_CONTROL: cache_control, **blocks[texts[-1]]}
             cacheable[place] = message.model_copy(update={"content": blocks})
             break

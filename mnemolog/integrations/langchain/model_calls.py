@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from types import CodeType
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from langchain.agents import create_agent
@@ -30,6 +30,13 @@ _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", defau
 """A model with fallbacks calls each in a task of its own, which has neither the agent's stack nor the chain's id."""
 
 
+class _AnsweredCall(NamedTuple):
+    request: list[BaseMessage]
+    is_agents: bool
+    """Whether the agent itself made the call, and not a middleware."""
+    reply: BaseMessage
+
+
 class ModelCalls(BaseCallbackHandler):
     """Records the model calls within one agent step. A guard may call its own model, and then reject the step."""
 
@@ -41,7 +48,7 @@ class ModelCalls(BaseCallbackHandler):
         self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
         self._requests: dict[UUID, list[BaseMessage]] = {}
-        self._answered: list[tuple[list[BaseMessage], bool, BaseMessage]] = []
+        self._answered: list[_AnsweredCall] = []
         self._has_agents_reply = False
         self.cache_control: Any = None
         """The breakpoint for a provider's cache that the agent's last request has asked for."""
@@ -85,23 +92,22 @@ class ModelCalls(BaseCallbackHandler):
         """Record the reply to a request."""
         generation = next((generation for choices in response.generations for generation in choices), None)
         if run_id in self._requests and isinstance(generation, ChatGeneration):
-            self._answered.append((self._requests[run_id], self._is_agents[run_id], generation.message))
+            self._answered.append(_AnsweredCall(self._requests[run_id], self._is_agents[run_id], generation.message))
 
     def find_request(self, response: ModelResponse[Any]) -> list[BaseMessage] | None:
         """Return the request that a response answers; None if middleware has written the response without the model."""
         reply_ids = {message.id for message in response.result} - {None}
-        # Middleware may send the request to a model by itself. With other instructions, the reply may be a refusal.
-        requests = [
-            request
-            for request, is_agents, reply in self._answered
-            if reply.id in reply_ids and (is_agents or not can_see_caller() or self._prompt.is_unchanged_in(request))
-        ]
-        requests = requests or [request for request, is_agents, _ in self._answered if is_agents]
-        return requests[-1] if requests else None
+        for call in reversed(self._answered):
+            if call.reply.id not in reply_ids:
+                continue
+            # Middleware may send the request to a model by itself. With other instructions, the reply may be a refusal.
+            if call.is_agents or not can_see_caller() or self._prompt.is_unchanged_in(call.request):
+                return call.request
+        return next((call.request for call in reversed(self._answered) if call.is_agents), None)
 
     def has_missed_call(self, response: ModelResponse[Any]) -> bool:
         """Return whether a response with no recorded request may be a model's answer rather than a guard's refusal."""
-        reply_ids = {reply.id for _, _, reply in self._answered}
+        reply_ids = {call.reply.id for call in self._answered}
         return self._has_agents_reply or any(
             message.id in reply_ids or _is_written_by_model(message) for message in response.result
         )

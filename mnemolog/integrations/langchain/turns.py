@@ -205,14 +205,16 @@ class TurnWriter:
     def _list_questions(self, prompt: Prompt) -> list[tuple[str, BaseMessage]]:
         """Return the ids of the run's questions, each with its message in the prompt."""
         earlier_ids = self.turn.get("earlier_ids", ())
-        questions = [
-            (message.id, prompt.request.messages[place])
-            for message in self._chat
-            if message.id and message.id in earlier_ids
-            if (place := find_question(prompt.request.messages, message, self._chat)) is not None
-        ]
-        last = [(self.turn["message_id"] or "", prompt.sent_question)] if is_question(prompt.question) else []
-        return questions + last
+        questions: list[tuple[str, BaseMessage]] = []
+        for message in self._chat:
+            if message.id and message.id in earlier_ids:
+                place = find_question(prompt.request.messages, message, self._chat)
+                if place is not None:
+                    questions.append((message.id, prompt.request.messages[place]))
+
+        if is_question(prompt.question):
+            questions.append((self.turn["message_id"] or "", prompt.sent_question))
+        return questions
 
     async def _store_question(self, message_id: str, content: str | list[Any]) -> None:
         """Store a question, unless a retried or forked run has already stored it.

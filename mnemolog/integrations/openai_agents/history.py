@@ -153,7 +153,9 @@ def _describe_lost_call(entries: Sequence[StoredItem]) -> StoredItem:
         outcome = call_blocks.WITHDRAWN_RESULT
     else:
         text = last.message.text
-        outcome = call_blocks.format_outcome(text[:_RESULT_CHARACTERS] + "…" * (len(text) > _RESULT_CHARACTERS))
+        if len(text) > _RESULT_CHARACTERS:
+            text = f"{text[:_RESULT_CHARACTERS]}…"
+        outcome = call_blocks.format_outcome(text)
 
     block = f"{call_blocks.BLOCK_START}{call_blocks.format_withdrawn_call(name)} {outcome}{call_blocks.BLOCK_END}"
     return StoredItem(last.message, {"role": "assistant", "content": block})
@@ -178,8 +180,11 @@ def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
     follows_gap = False
     for message, item in stored:
         # A gap affects the rest of one model response. A question, a result or new reasoning ends its effect.
-        follows_gap |= bool(shown) and message.number > shown[-1].message.number + 1
-        follows_gap &= not (is_question(item) or is_output(item) or item.get("type") == "reasoning")
+        if is_question(item) or is_output(item) or item.get("type") == "reasoning":
+            follows_gap = False
+        elif shown and message.number > shown[-1].message.number + 1:
+            follows_gap = True
+
         must_hide_id = follows_gap and "id" in item and item.get("type") in {"message", "function_call"}
         shown.append(StoredItem(message, {**item, "id": PLACEHOLDER_ID} if must_hide_id else item))
     return shown

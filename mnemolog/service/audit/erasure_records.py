@@ -91,7 +91,12 @@ class ErasureRecords:
 
         remaining_rows, remains, unseen = await self._receipts.find_remains(tenant, erasure_id)
         places = [*(remain["place"] for remain in remains), *unseen]
-        state = "taking" if remaining_rows else "overwriting" if places else "gone"
+        if remaining_rows:
+            state = "taking"
+        elif places:
+            state = "overwriting"
+        else:
+            state = "gone"
         return _describe_closed(closed_row, left=remaining_rows, places=places, remains=remains, state=state)
 
     async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:

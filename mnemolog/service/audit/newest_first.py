@@ -78,22 +78,23 @@ async def newest_first(
     ]
 
     items: list[LoggedItem[_T]] = []
-    while len(items) < limit:
-        # The newest item is known only when every partition has one buffered, or is exhausted.
-        while (empty_readers := [reader for reader in readers if reader.needs_read]) and sum(
-            reader.records_read for reader in readers
-        ) < _MAX_PAGE_RECORDS:
-            await min(empty_readers, key=lambda reader: reader.records_read).read()
-        if any(reader.needs_read for reader in readers):
-            break  # the page has used up its reads
-
-        newest = max(
-            (reader for reader in readers if reader.buffered), key=lambda reader: reader.buffered[0].time, default=None
-        )
-        if newest is None:
+    # The newest item is known only when every partition has one buffered, or is exhausted.
+    while len(items) < limit and await _fill_buffers(readers):
+        candidates = [reader for reader in readers if reader.buffered]
+        if not candidates:
             break
+        newest = max(candidates, key=lambda reader: reader.buffered[0].time)
         items.append(newest.buffered.popleft())
     return items, [reader.below for reader in readers]
+
+
+async def _fill_buffers(readers: Sequence[_ReverseReader[_T]]) -> bool:
+    """Read until each reader has an item or is exhausted. Return False if the page uses up its reads first."""
+    while empty_readers := [reader for reader in readers if reader.needs_read]:
+        if sum(reader.records_read for reader in readers) >= _MAX_PAGE_RECORDS:
+            return False
+        await min(empty_readers, key=lambda reader: reader.records_read).read()
+    return True
 
 
 class _ReverseReader(Generic[_T]):

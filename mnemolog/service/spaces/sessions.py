@@ -123,12 +123,15 @@ class Sessions(UseCases):
         accepted = await self.ports.bus.send(ctx, command, SESSION)
         if accepted.repeated:
             return await self._read_events_again(ctx, ref, accepted)
+
+        # Each row is returned as this command has left it, even if another has changed or deleted the event since.
         rows_after = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)
         times = dict(_list_written_events(accepted))
         rows = []
         for change, before, after in zip(changes, rows_before, rows_after, strict=True):
             time = times[change.sequence_id]
-            base = after if after is not None and after["created"] == time else before or after
+            is_unchanged_since = after is not None and after["created"] == time
+            base = after if is_unchanged_since else (before or after)
             if base is None:
                 raise not_found_error(EVENT)
             changed_fields = {name: value for name, value in dump_given(change).items() if name in _EVENT_FIELDS}
