@@ -207,7 +207,9 @@ class Conversation:
         answer = "" if state.skips_answer else prepare_text(self._event.get("last_assistant_message") or "")
         stored = self._store_answer(answer) if answer else None
         if stored and state.turns and not state.turns[-1]["is_inherited"]:
-            state.turns[-1]["answer"] = stored["id"]
+            turn = state.turns[-1]
+            turn["answer"] = stored["id"]
+            turn["stored"] = turn["stored"] or stored["created"]
 
         if stored and stored.get("withdrawn"):
             self._record_erased(stored["id"])

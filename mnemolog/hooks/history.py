@@ -88,7 +88,7 @@ class History:
         """Withdraw the turns that Claude Code has rewound. Its transcript shows a rewind only with the next prompt."""
         state = self._state
         steps = [earlier["step"] for earlier in state.turns[:-1]]
-        if turn["stored"] and (bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps)):
+        if bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps):
             given_count = len(state.given)
             self._withdraw(steps.index(bypassed[0]), len(steps))
             turn["has_missed_context"] = len(state.given) < given_count
@@ -111,7 +111,9 @@ class History:
     def _withdraw(self, start: int, end: int) -> None:
         """Withdraw the turns in this range of the state. Those of a fork's parent stay in the parent."""
         turns = self._state.turns
-        if since := next((turn["stored"] for turn in turns[start:end] if not turn["is_inherited"]), None):
+        # A turn has no timestamp if its hooks have failed to store anything.
+        timestamps = (turn["stored"] for turn in turns[start:end] if not turn["is_inherited"])
+        if since := next(filter(None, timestamps), None):
             if turns[start]["is_pending"]:
                 self._undo(since, until=since)  # A blocked prompt is a single message.
             elif end < len(turns) and (next_time := turns[end]["stored"]):

@@ -49,7 +49,7 @@ class TurnState(TypedDict):
     question: str | None
     stored: str | None
     answer: str | None
-    """The id of the stored prompt, its timestamp, and the id of its last answer."""
+    """The id of the stored prompt, the timestamp of the turn's first stored message, and the id of its last answer."""
     is_pending: bool
     """The prompt is not yet known to have reached the model."""
     has_unpinned_rule: bool

@@ -6,7 +6,7 @@ import asyncio
 import json
 import re
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -224,6 +224,33 @@ def test_rewound_turns_are_withdrawn_and_their_context_is_given_again(memory, tm
     assert given.count(FACT) == 1
     assert list_live_texts(memory, agent) == [*kept, QUESTION.lower(), "Done.", "Go on.", "Done.", QUESTION, "Done."]
     assert list_rules(memory) == []
+
+
+@pytest.mark.parametrize("program", [ClaudeCode, Codex, EarlierCodex])
+@pytest.mark.parametrize("unstored", ["Hurry up.", "Start again."], ids=["first rewound", "after the rewind"])
+def test_a_rewind_is_followed_although_a_prompt_was_never_stored(memory, tmp_path, monkeypatch, program, unstored):
+    call = Caller.call
+
+    def reject_prompt(caller, operation, arguments, key=None):
+        if unstored in str(arguments):
+            raise Refused(HolderReply(400, b'{"reason": "invalid", "detail": "rejected"}'))
+        return call(caller, operation, arguments, key)
+
+    class Agent(program):
+        def block(self, prompt):
+            with suppress(Refused):  # An agent goes on if its hook fails.
+                super().block(prompt)
+
+    monkeypatch.setattr(Caller, "call", reject_prompt)
+    agent = Agent(tmp_path)
+    agent.say(FACT)
+    agent.say("Hurry up.", "I will.")
+    agent.say(CARD, "Refunded.")
+    agent.rewind(2)
+    agent.say("Start again.", "Started.")
+
+    kept = [FACT, "Done.", "Start again.", "Started."]
+    assert list_live_texts(memory, agent) == [text for text in kept if text != unstored]
 
 
 @pytest.mark.parametrize("change", ["compaction", "broken chain", "garbage"])
