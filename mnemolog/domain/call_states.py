@@ -6,6 +6,7 @@ A call is "running" from the moment it is stored, since no row can say whether i
 |----------------------|-------------------------------------------------------------------------|
 | result, given up     | a result; "given up" if its text is `GIVEN_UP`                          |
 | wait, start, stop    | a note of that name; "stop" also from an edit or an undo                |
+| skip                 | a note that the attempt which holds the call will not begin it          |
 | reply                | the next reply in the call's own turn                                   |
 | same tool, same call | a later turn's call of that tool, with other or with the same arguments |
 """
@@ -19,8 +20,8 @@ from typing import Any, Literal
 
 from mnemolog.domain.bookkeeping import STEP_NOTE
 
-State = Literal["running", "waiting", "resumed", "unknown", "superseded", "dropped", "done"]
-Event = Literal["result", "given up", "wait", "start", "reply", "same tool", "same call", "stop"]
+State = Literal["running", "waiting", "resumed", "skipped", "unknown", "superseded", "dropped", "lapsed", "done"]
+Event = Literal["result", "given up", "wait", "skip", "start", "reply", "same tool", "same call", "stop"]
 
 ATTEMPT = "mnemolog.attempt"
 """The mark that says which attempt has stored a step or a note."""
@@ -32,22 +33,41 @@ _TABLE: Mapping[State, Mapping[Event, State]] = {
     "running": {
         **_ALWAYS,
         "wait": "waiting",
+        "skip": "skipped",
         "reply": "unknown",
         "same tool": "unknown",
         "same call": "unknown",
         "stop": "unknown",
     },
     "waiting": {**_ALWAYS, "start": "resumed", "same call": "superseded", "stop": "dropped"},
-    "resumed": {**_ALWAYS, "wait": "waiting", "reply": "unknown", "same call": "unknown", "stop": "unknown"},
+    "resumed": {
+        **_ALWAYS,
+        "wait": "waiting",
+        "skip": "waiting",
+        "reply": "unknown",
+        "same call": "unknown",
+        "stop": "unknown",
+    },
+    "skipped": {
+        **_ALWAYS,
+        "start": "running",
+        "reply": "lapsed",
+        "same tool": "lapsed",
+        "same call": "lapsed",
+        "stop": "lapsed",
+    },
     "unknown": {**_ALWAYS, "wait": "waiting"},
     "superseded": _ALWAYS,
     "dropped": _ALWAYS,
+    "lapsed": _ALWAYS,
     "done": {},
 }
-OPEN = frozenset({"running", "waiting", "resumed"})
+OPEN = frozenset({"running", "waiting", "resumed", "skipped"})
 """These calls are offered to the next attempt."""
-NOT_RUN = frozenset({"waiting", "superseded", "dropped"})
-"""The tools of these calls have last said that they wait for an approval."""
+NOT_BEGUN = frozenset({"skipped", "lapsed"})
+"""The last attempt has ended before it came to these calls."""
+NOT_RUN = NOT_BEGUN | {"waiting", "superseded", "dropped"}
+"""Those, and the calls whose tools have last said that they wait for an approval."""
 
 
 def advance(state: State, event: Event) -> State:

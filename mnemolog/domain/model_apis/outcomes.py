@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 from mnemolog.domain.model_apis import calls
 from mnemolog.domain.model_apis.calls import Item
 from mnemolog.domain.model_apis.parts import join_parts
-from mnemolog.domain.model_apis.results import format_result
+from mnemolog.domain.model_apis.results import OnLoss, format_result
 
 Failure = Literal["failed", "denied"]
 FAILURE = "mnemolog.failure"
@@ -45,7 +45,7 @@ def read_outcome(result: Item) -> Outcome:
     return Outcome(read_result(result), read_failure(result))
 
 
-def read_result(result: Item) -> str:
+def read_result(result: Item, *, on_loss: OnLoss | None = None) -> str:
     """Return the text of a result. That of a denial is the person's reason."""
     if calls.is_denied(result):
         return str(result.get("approval", result).get("reason") or "")
@@ -54,7 +54,7 @@ def read_result(result: Item) -> str:
     if isinstance(content, list):
         text, other_parts = join_parts(content, by_assistant=False)
         content = content if other_parts else text
-    return content if isinstance(content, str) else format_result(content)
+    return content if isinstance(content, str) else format_result(content, on_loss=on_loss)
 
 
 def read_failure(result: Item) -> Failure | None:

@@ -20,6 +20,14 @@ _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
 """Such as `<shop.Order object at 0x7f3a>`."""
 
 
+class FailedRead:
+    """Follows the elements that an iterator has yielded before it raised."""
+
+    def __init__(self, source: object, error: Exception) -> None:
+        self.source = source
+        self.error = error
+
+
 def unpack_value(value: Any) -> Any:
     """Return an object as a dict or a list of its values. Anything else is returned as it is."""
     if hasattr(type(value), "__dataclass_fields__"):
@@ -70,12 +78,12 @@ def _read_frame(frame: Any) -> Any:
 
 
 def _read_elements(elements: Iterable[Any]) -> list[Any]:
-    """Return the first elements. If a generator raises, the exception follows what it has yielded."""
+    """Return the first elements. If a generator raises, a `FailedRead` follows what it has yielded."""
     values: list[Any] = []
     try:
         values.extend(islice(elements, MOST_ELEMENTS + 1))
     except Exception as error:  # noqa: BLE001 # The tool has run, so its result must be stored.
-        values.append(error)
+        values.append(FailedRead(elements, error))
 
     if len(values) > MOST_ELEMENTS:
         values[-1] = "[… further elements are not stored …]"

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 
 from google.adk.events import Event
 from google.genai import types
 
+from mnemolog.client.model_objects import log_unwritable
 from mnemolog.domain.model_apis.results import format_result
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref, repair_text
 
@@ -82,7 +84,7 @@ def _describe_results(event: Event) -> list[dict[str, Any]]:
     for number, result in enumerate(event.get_function_responses()):
         message: dict[str, Any] = {
             "role": "tool",
-            "text": format_result(result.response),
+            "text": format_result(result.response, on_loss=partial(log_unwritable, result.id or result.name)),
             "ref": make_ref(f"{event.id}/{number}"),
         }
         if result.id:

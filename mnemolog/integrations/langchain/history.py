@@ -6,10 +6,12 @@ A *step* is a reply that calls tools, or a tool's result. A message is *gone* if
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from functools import partial
 from typing import Any
 
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
 
+from mnemolog.client.model_objects import log_unwritable
 from mnemolog.domain.look_alikes import restore_blocks
 from mnemolog.domain.model_apis.outcomes import FAILURE, read_result
 from mnemolog.domain.model_apis.results import format_result
@@ -112,7 +114,8 @@ def _hide(message: AnyMessage) -> AnyMessage:
 def _describe(message: BaseMessage) -> dict[str, Any]:
     """Return a message's role and text for storage. A user's message without text becomes "[message]"."""
     if isinstance(message, ToolMessage):
-        result = restore_blocks(read_result({"content": message.content}))
+        on_loss = partial(log_unwritable, message.tool_call_id)
+        result = restore_blocks(read_result({"content": message.content}, on_loss=on_loss))
         return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}
 
     text = fit_text(str(message.text), None)

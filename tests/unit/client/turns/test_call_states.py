@@ -130,7 +130,9 @@ def test_a_waiting_call_may_have_run_once_a_loop_of_the_programs_own_has_got_it(
     approvals = Approvals(desk)
     question_id, key = approvals.request(desk.talk.begin_turn("Refund order 7."))
     assert desk.talk.regenerate(question_id).calls  # The program may now pay, and crash.
+    assert NO_RESULT in read_next_prompt(desk)
 
+    desk.run(["A run without the tool cannot know better."], turn=desk.bind(desk.talk.regenerate(question_id)))
     assert NO_RESULT in read_next_prompt(desk)
     approvals.approve(question_id, key)
     assert desk.paid == [7]
@@ -195,10 +197,20 @@ def test_tools_are_refused_on_a_server_that_cannot_decide_between_attempts(desk)
 def test_a_call_goes_on_waiting_through_a_run_without_its_tool(desk):
     approvals = Approvals(desk)
     question_id, key = approvals.request(desk.talk.begin_turn("Refund order 7."))
+    desk.run(["A manager will decide."], turn=desk.bind(desk.talk.regenerate(question_id)))
+    assert NOT_APPROVED in read_next_prompt(desk)
+
     with pytest.raises(Invalid, match="needs the function 'refund'"):
         desk.run([], turn=desk.bind(desk.talk.regenerate(question_id, idempotency_key=key)))
-    desk.run(["A manager will decide."], turn=desk.bind(desk.talk.regenerate(question_id)))
-
-    assert NOT_APPROVED in read_next_prompt(desk)
     approvals.approve(question_id, key)
     assert desk.paid == [7]
+
+
+def test_an_approved_call_has_not_run_if_an_edit_comes_first(desk):
+    approvals = Approvals(desk)
+    question_id, key = approvals.request(desk.talk.begin_turn("Refund order 7."))
+    turn = desk.bind(desk.talk.regenerate(question_id, idempotency_key=key))
+    desk.talk.begin_turn("No, keep it.", edits=question_id)
+    with pytest.raises(NoAnswer, match="edited"):
+        desk.run([], approvals.tools, turn)
+    assert NOT_APPROVED in read_next_prompt(desk)

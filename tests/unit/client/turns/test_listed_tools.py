@@ -8,20 +8,22 @@ import threading
 from datetime import date
 from enum import Enum
 from functools import partial, wraps
-from typing import Annotated
+from typing import Annotated, Literal
 
 import pydantic
 import pytest
 
 from mnemolog import AsyncMemory, Memory
-from mnemolog.client import Invalid
-from tests.support.desk import Desk, call
+from mnemolog.client import Invalid, Waiting
+from mnemolog.domain.call_states import make_key
+from tests.support.desk import Crash, Desk, call
 
 pytestmark = pytest.mark.unit
 
 
 class Address(pydantic.BaseModel):
     city: str
+    floor: int = 0
 
 
 def test_only_a_list_is_described_and_converted(clients, tenant):
@@ -87,6 +89,7 @@ def query(database: sqlite3.Connection): ...
 def spread(*orders): ...
 def guess(order: "Missing"): ...  # noqa: F821 -- the fault under test
 def ping(): ...
+def steer(turn: Literal["left", "right"]): ...
 
 
 @pytest.mark.parametrize(
@@ -96,6 +99,8 @@ def ping(): ...
         ([spread], "keyword parameter"),
         ([guess], "module level"),
         ([lambda: None], "with `def`"),
+        ([steer], "reserved"),
+        ([Desk.pay], "without its object"),
         ([ping, ping], "two functions"),
         (ping, "must be a list"),
     ],
@@ -155,3 +160,68 @@ def test_a_named_partial_runs_and_only_values_of_json_pass_in_or_out(desk):
     rejection, result = desk.list_results()
     assert rejection.startswith("Not run: limit: Input should be a finite number")
     assert result == '["ann", "business"]'
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_only_a_listed_tool_gets_one_key_for_each_spelling_of_a_call(desk, is_listed):
+    def ship(order: int, to: Address, idempotency_key, note: str = ""):
+        desk.pay(idempotency_key)
+
+    first = '{"order": 7, "to": {"city": "Oslo"}, "note": ""}'
+    same = ['{"order": "7", "to": {"city": "Oslo"}}', '{"order": 7.0, "to": {"city": "Oslo", "floor": 0}}']
+    other = '{"order": 7, "to": {"city": "Oslo", "floor": 1}}'
+    replies = [call("ship", arguments=text, prefix=f"c{place}") for place, text in enumerate([first, *same, other])]
+    tools = [ship] if is_listed else {"ship": ship}
+
+    answer = desk.run([*replies[:2], "Done."], tools)
+    desk.run([*replies[2:], "Done again."], tools, desk.bind(desk.talk.regenerate(answer.id)))
+
+    keyed = [first, first, first, other] if is_listed else [first, *same, other]
+    assert desk.paid == [make_key(answer.question, "ship", text) for text in keyed]
+
+
+def test_another_spelling_does_not_repeat_a_doubtful_call(desk):
+    def pay(order: int, note: str = ""):
+        desk.pay(order)
+        raise Crash
+
+    with pytest.raises(Crash):
+        desk.run([call("pay")], [pay])
+    desk.run([call("pay", arguments='{"order": 7, "note": ""}', prefix="b"), "Please check."], [pay])
+    assert desk.paid == [7]
+
+
+def test_an_approval_keeps_its_key_when_its_tool_moves_from_a_dict_to_a_list(desk):
+    approved = set()
+
+    def refund(order: int, idempotency_key, note: str = ""):
+        if idempotency_key not in approved:
+            raise Waiting(idempotency_key)
+        desk.pay(order)
+
+    turn = desk.begin()
+    with pytest.raises(Waiting) as waiting:
+        desk.run([call("refund", arguments='{"order": "7", "note": ""}')], {"refund": refund}, turn)
+    (key,) = waiting.value.args
+    approved.add(key)
+    desk.run(["Done."], [refund], desk.bind(desk.talk.regenerate(turn.question.id, idempotency_key=key)))
+    assert desk.paid == [7]
+
+
+def test_a_validators_own_error_reads_as_not_run(desk, caplog):
+    def refund(order: Annotated[int, pydantic.AfterValidator(lambda order: {}[order])]): ...
+
+    desk.run([call("refund"), "Sorry."], [refund])
+    assert desk.list_results() == ["Not run: checking the arguments failed with KeyError."]
+    assert "KeyError: 7" in caplog.text
+
+
+def test_a_definition_has_no_inherited_description_and_no_default_that_is_rejected(clients, tenant):
+    def search(schema: str = None): ...  # noqa: RUF013 -- the hint under test
+
+    desk = Desk(clients[0], None, tenant)
+    turn = desk.begin()
+    desk.run(["Hello."], [Address, search], turn)
+    _, address, searching = turn.describe_tools("anthropic")
+    assert not address.get("description")
+    assert searching["input_schema"]["properties"] == {"schema": {"type": "string"}}

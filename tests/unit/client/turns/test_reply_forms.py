@@ -24,6 +24,7 @@ def call_with_words(name):
 
 FAILED_STREAMS = {
     "chat completions": [chunk("You could")],
+    "cut": [chunk("You could", finish_reason="length")],
     "filtered": [chunk("You could", finish_reason="content_filter")],
     "anthropic": [{"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": "You could"}}],
     "responses": [{"type": "response.output_text.delta", "delta": "You could"}],
@@ -43,6 +44,35 @@ def test_a_stream_that_has_failed_or_gives_no_reason_erases_no_answer(clients, t
     with pytest.raises(NoAnswer):
         desk.run([iter(FAILED_STREAMS[form])], turn=desk.talk.regenerate(answer.id))
     assert desk.begin().answer == answer
+
+
+BROKEN_STREAMS = {
+    "anthropic": [
+        {"type": "message_start", "message": {"role": "assistant", "content": []}},
+        *FAILED_STREAMS["anthropic"],
+    ],
+    "responses": [{"type": "response.created", "response": {"status": "in_progress"}}, *FAILED_STREAMS["responses"]],
+    "bedrock": [{"messageStart": {"role": "assistant"}}, {"contentBlockDelta": {"delta": {"text": "You could"}}}],
+    "ollama": FAILED_STREAMS["ollama"],
+}
+
+
+@pytest.mark.parametrize("form", BROKEN_STREAMS)
+def test_a_stream_without_its_last_event_is_no_first_answer(clients, tenant, form):
+    desk = Desk(clients[0], None, tenant)
+    with pytest.raises(NoAnswer, match="broken stream"):
+        desk.run([iter(BROKEN_STREAMS[form])])
+    assert desk.begin().answer is None
+
+
+@pytest.mark.parametrize("events", [FAILED_STREAMS["cut"], [*BROKEN_STREAMS["anthropic"], {"type": "message_stop"}]])
+def test_words_that_end_at_the_limit_or_without_a_reason_are_a_first_answer(clients, tenant, events):
+    assert Desk(clients[0], None, tenant).run([iter(events)]).text == "You could"
+
+
+def test_the_fake_model_of_an_earlier_testing_guide_needs_no_reason(desk):
+    turn = desk.bind(desk.talk.regenerate(desk.run(["Answer 1"]).id))
+    assert desk.run([iter([{"choices": [{"delta": {"content": "Answer 2"}}]}])], turn=turn).text == "Answer 2"
 
 
 def test_a_stream_of_plain_strings_needs_no_reason(desk):
@@ -130,3 +160,16 @@ def test_a_value_that_cannot_be_written_costs_only_itself_and_is_logged(clients,
     assert "ZX81" in desk.list_results()[0]
     assert "cannot be written as JSON" in desk.prompts[1]
     assert "cannot be written as JSON" in caplog.text
+
+
+def test_an_unwritable_value_in_an_added_message_is_logged(clients, tenant, caplog):
+    Desk(clients[0], None, tenant).talk.add_many([{"role": "tool", "tool_call_id": "c", "content": {"row": Mute()}}])
+    assert "'c' has a Mute that cannot be written" in caplog.text
+
+
+@pytest.mark.parametrize("is_nested", [True, False])
+def test_the_message_of_an_iterators_error_reaches_only_the_log(desk, caplog, is_nested):
+    rows = map(int, ["81", "hunter2"])
+    desk.run([call("track"), "Done."], {"track": lambda **_order: {"rows": rows} if is_nested else rows})
+    assert '81, "[… reading further elements failed with ValueError' in desk.list_results()[0]
+    assert ("hunter2" in desk.prompts[1], "hunter2" in caplog.text) == (False, True)

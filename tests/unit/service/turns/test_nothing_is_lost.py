@@ -187,7 +187,7 @@ def test_rows_and_cursors_are_stored_as_their_values():
 def test_generators_and_arrays_are_stored_as_their_values():
     assert format_result([{"a": 1}.values(), {2}, np.int64(3)]) == "[[1], [2], 3]"
     assert json.loads(format_result(np.arange(2_000))) == [*range(2_000)]
-    assert format_result({"a": 1}[key] for key in "ab") == """[1, "KeyError: 'b'"]"""
+    assert format_result({"a": 1}[key] for key in "ab") == '[1, "[… reading further elements failed with KeyError …]"]'
     assert "further elements are not stored" in format_result(itertools.repeat(0))
     assert "0x" not in format_result(object())
 

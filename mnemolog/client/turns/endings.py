@@ -1,0 +1,64 @@
+"""Decide from a reply's ending whether `run` may store it. The more a reply can do, the surer its end must be.
+
+| The reply                       | First answer | Replaces an answer | Has calls       |
+|---------------------------------|--------------|--------------------|-----------------|
+| is a stream that has broken off | no           | no                 | no              |
+| is a stream without a reason    | yes          | no                 | no              |
+| is whole, without a reason      | yes          | yes                | no              |
+| was cut or refused              | yes          | no                 | as `unfinished` |
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mnemolog.client.errors import NoAnswer
+from mnemolog.domain.model_apis.finish_reasons import classify_ending, has_reason
+from mnemolog.domain.model_apis.objects import dump_nested, is_joined_stream
+from mnemolog.domain.model_apis.streams import is_stream, lacks_last_event
+
+
+def check_ending(reply: Any, *, has_calls: bool, replaces_answer: bool) -> None:
+    """Raise NoAnswer if a reply must not be stored."""
+    if not _states_reason(reply):
+        needs_reason = has_calls or (replaces_answer and _is_providers_stream(reply))
+        if needs_reason or lacks_last_event(dump_nested(reply)):
+            raise NoAnswer(reason="partial")
+
+    if replaces_answer and not has_calls:
+        ending = classify_ending(dump_nested(reply))
+        if ending is not None and ending in ("cut", "refused"):
+            raise NoAnswer(reason=ending)
+
+
+def has_regular_ending(reply: Any) -> bool:
+    """Tell whether a reply says that its model has finished."""
+    return _states_reason(reply) and classify_ending(dump_nested(reply)) is None
+
+
+def _states_reason(reply: Any) -> bool:
+    pieces = reply if isinstance(reply, list | tuple) else [reply]
+    envelopes = [getattr(piece, "response_metadata", piece) for piece in pieces]  # LangChain has the reason there.
+    return has_reason(dump_nested(envelopes))
+
+
+def _is_providers_stream(reply: Any) -> bool:
+    """Tell whether a reply is a provider's chunks, or was joined from them. Plain strings have no finish reason."""
+    if is_joined_stream(reply):
+        return True
+
+    chunks = dump_nested(reply)
+    return is_stream(chunks) and not all(map(_is_bare_delta, chunks))
+
+
+def _is_bare_delta(chunk: Any) -> bool:
+    """Tell whether a chunk is only `{"choices": [{"delta": …}]}`, without a provider's id, model or index.
+
+    The fake model in the testing guide of 0.7.0 regenerates with these and no finish reason, so users' tests do, too.
+    Nothing else tells its stream from one that has broken off.
+    """
+    match chunk:
+        case {"choices": [{"delta": _, **choice_fields}], **chunk_fields}:
+            return not choice_fields and not chunk_fields
+        case _:
+            return False

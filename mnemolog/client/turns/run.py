@@ -1,0 +1,196 @@
+"""The state and the decisions of one `run` or `stream`. The loops in `running.py` and `calling.py` act on them.
+
+Each reply says what its attempt has seen, and the server lets one attempt go on. A method that stores something returns
+what its turn returns: the message for a `Turn`, and an awaitable of it for an `AsyncTurn`.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import (
+    contextmanager,
+)
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Literal, Protocol
+
+from mnemolog.client.errors import Conflict, NoAnswer, Waiting
+from mnemolog.client.model_objects import prepare_reply
+from mnemolog.client.models import Message, ToolCall
+from mnemolog.client.turns.endings import check_ending, has_regular_ending
+from mnemolog.client.turns.state import BegunTurn, get_result_key, list_seen
+from mnemolog.client.turns.toolbox import Toolbox
+from mnemolog.domain.call_states import ATTEMPT
+from mnemolog.domain.model_apis.live_words import LiveWords
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls
+
+
+class _Turn(Protocol):
+    """A `Turn`, or an `AsyncTurn`, whose results are awaited."""
+
+    @property
+    def answer(self) -> Message | None: ...
+
+    @property
+    def calls(self) -> list[ToolCall]: ...
+
+    def finish(self, answer: Any, *, metadata: Mapping[str, Any] | None) -> Any: ...
+
+    def add_result(self, call: ToolCall, result: Any) -> Any: ...
+
+    def look_up(self, call: ToolCall) -> Any: ...
+
+    def stop(self, answer: Any = None) -> Any: ...
+
+    def resume(self) -> None: ...
+
+
+@dataclass(slots=True)
+class Attempt:
+    """Tells the server who is writing to a turn, and what it has seen. `service/turns/moves.py` has the rules."""
+
+    turn: BegunTurn
+    send_reply: Callable[[Any, None, Mapping[str, Any] | None], Any]
+    is_checked: bool = True
+    """False if no server would read the mark: it is too old, or the program has a `finish` function of its own."""
+    id: str = field(default_factory=lambda: uuid.uuid4().hex)
+
+    def make_metadata(self, **fields: object) -> dict[str, Any] | None:
+        """Return the metadata for this attempt's next write."""
+        if not self.is_checked:
+            return None
+        return {ATTEMPT: {"id": self.id, "seen": list_seen(self.turn), **fields}}
+
+    def send_note(self, event: Literal["start", "wait", "skip", "stop"], call: ToolCall | None = None) -> Any:
+        """Record an event of one call, or of all open calls. Return the stored message, or its awaitable."""
+        if not self.is_checked:
+            return None
+        return self.send_reply(f"[{event}]", None, self.make_metadata(event=event, call=call and get_result_key(call)))
+
+
+@dataclass(slots=True)
+class Run:
+    """One call of `run` or `stream`."""
+
+    turn: _Turn
+    data: BegunTurn
+    """The same turn, for its fields."""
+    attempt: Attempt
+    ask_model: Callable[[Any], Any]
+    toolbox: Toolbox
+    replies_left: int
+    should_stop: Callable[[], object]
+    is_live: bool
+    """Whether somebody reads the words as they arrive."""
+    words: LiveWords = field(default_factory=LiveWords)
+    words_beside_calls: str = ""
+    """The last words beside calls, as long as no tool has returned anything since."""
+    calls_ahead: list[ToolCall] = field(default_factory=list)
+    """The calls of this attempt's last move that it has not come to."""
+
+    def resumes_calls(self) -> bool:
+        """Tell whether this attempt takes over a call that an earlier one has stored."""
+        if not self.attempt.is_checked:
+            return False
+        return any(map(self.toolbox.needs_start, self.turn.calls))
+
+    def begin_call(self) -> None:
+        """Record that the next call is no longer ahead, and so may take effect."""
+        del self.calls_ahead[:1]
+
+    def plan_skips(self, *, is_stopped: bool = False) -> list[Callable[[], Any]]:
+        """Give up the calls ahead. Return the writes which record that they have not run."""
+        calls, self.calls_ahead = self.calls_ahead, []
+        writes: list[Callable[[], Any]] = [partial(self.attempt.send_note, "skip", call) for call in calls]
+        if is_stopped and self.data.replaces:  # No answer will close them, so the next regeneration would run them.
+            writes += [partial(self.attempt.send_note, "stop", call) for call in calls]
+        return writes
+
+    def store_wait(self, call: ToolCall, waiting: Waiting) -> Any:
+        """Record that a call waits."""
+        self.toolbox.record_waiting(call, waiting)
+        return self.attempt.send_note("wait", call)
+
+    def store_result(self, call: ToolCall, result: Any) -> Any:
+        """Store a call's result."""
+        if result is not None:
+            self.words_beside_calls = ""
+        return self.turn.add_result(call, result)
+
+    def check_step(self, stored: Message | None) -> None:
+        """Raise NoAnswer if storing a result or a note has shown that the turn was edited or undone."""
+        check_live(self.data.question)
+        if stored:
+            check_live(stored)
+
+    @contextmanager
+    def translate_conflict(self) -> Iterator[None]:
+        """Raise NoAnswer if the server says that another attempt is ahead."""
+        try:
+            yield
+        except Conflict as error:
+            if error.existing != self.data.question.id:
+                raise
+            raise NoAnswer(reason="overtaken") from None
+
+    def count_request(self) -> None:
+        """Raise Waiting or NoAnswer unless the model may be asked once more."""
+        # An approval takes a turn up again under its call's key.
+        if self.data.states.get(self.data.idempotency_key or "") == "superseded":
+            raise NoAnswer(reason="superseded")
+        if self.toolbox.waiting:
+            raise self.toolbox.waiting
+        if self.replies_left < 1:
+            raise NoAnswer(reason="limit")
+        self.replies_left -= 1
+
+    def store_reply(self, reply: Any) -> Any:
+        """Store a reply. Raises NoAnswer if its ending forbids that."""
+        message = prepare_reply(reply)
+        has_calls = bool(extract_calls(message.get("metadata")))
+        check_ending(reply, has_calls=has_calls, replaces_answer=bool(self.data.replaces))
+
+        is_silent = not has_calls and message["text"].strip() in ("", NO_WORDS)
+        if is_silent and self._has_answered_beside_calls(reply):
+            reply = self.words_beside_calls
+            self.words.skip_reply()
+
+        is_shown = self.is_live and self.words.has_begun
+        return self.turn.finish(reply, metadata=self.attempt.make_metadata(is_shown=is_shown))
+
+    def settle(self, reply: Message | None) -> None:
+        """Make a stored reply the turn's answer, unless the model goes on from it. Raises NoAnswer."""
+        if reply is None:
+            raise NoAnswer(reason="stopped")
+
+        is_start_note = reply.role == "system"
+        self.calls_ahead = [*(self.turn.calls if is_start_note else reply.calls)]
+        check_live(reply)
+        if is_start_note:
+            return
+
+        if reply.unfinished == "paused":
+            self.turn.resume()
+        elif reply.unfinished:
+            raise NoAnswer(reason=reply.unfinished)
+        elif extract_calls(reply.metadata):  # Its `calls` lack those whose results it holds itself.
+            self.words_beside_calls = (reply.text.strip() or self.words_beside_calls) if reply.calls else ""
+        elif reply.text.strip():
+            object.__setattr__(self.turn, "answer", reply)
+        else:
+            raise NoAnswer(reason="empty")
+
+    def _has_answered_beside_calls(self, silent_reply: Any) -> bool:
+        """Tell whether a model is silent because it has nothing to add. That is too unsure to erase an answer for."""
+        if not self.words_beside_calls or self.data.replaces:
+            return False
+        return has_regular_ending(silent_reply)
+
+
+def check_live(message: Message) -> Message:
+    """Return a stored message. Raises NoAnswer if it is withdrawn."""
+    if message.withdrawn:
+        raise NoAnswer(reason="withdrawn")
+    return message
