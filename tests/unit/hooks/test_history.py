@@ -249,8 +249,9 @@ def test_a_rewind_is_followed_although_a_prompt_was_never_stored(memory, tmp_pat
     agent.rewind(2)
     agent.say("Start again.", "Started.")
 
-    kept = [FACT, "Done.", "Start again.", "Started."]
-    assert list_live_texts(memory, agent) == [text for text in kept if text != unstored]
+    # An answer without its prompt counts as a late reply to the last stored one, which is withdrawn.
+    last_turn = [] if unstored == "Start again." else ["Start again.", "Started."]
+    assert list_live_texts(memory, agent) == [FACT, "Done.", *last_turn]
 
 
 @pytest.mark.parametrize("change", ["compaction", "broken chain", "garbage"])
