@@ -8,7 +8,8 @@ from mnemolog.domain.model_apis.parts import strip_media
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.service.turns.models import PromptMessage
 from mnemolog.service.turns.prompt import build_dialogue, build_system_text
-from mnemolog.service.turns.window import Choice, choose_limits, list_entries, list_lines
+from mnemolog.service.turns.prompt_lines import list_lines
+from mnemolog.service.turns.window import Choice, choose_limits, list_entries
 
 pytestmark = pytest.mark.unit
 MESSAGES = st.fixed_dictionaries(

@@ -1,0 +1,71 @@
+"""Turn the entries that `window.py` has chosen into a prompt's lines, with labels before the questions.
+
+A label such as `[2026-03-01] [from Odile]` has a date after a pause, and a name if there are several speakers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from itertools import pairwise
+
+from mnemolog.domain.look_alikes import defuse_blocks
+from mnemolog.domain.references import BY_PERSON
+from mnemolog.domain.transcript import read_metadata
+from mnemolog.domain.values.times import SECOND, from_datetime
+from mnemolog.service.turns.prompt import GAP, Line
+from mnemolog.service.turns.window import PAUSE, Choice, Entry, format_name, get_timestamp
+
+
+def list_lines(
+    choice: Choice, now: datetime | None, speaker: str | None = None, *, is_for_person: bool = False
+) -> tuple[list[Line], str]:
+    """Return the lines of the prompt, and the label of the new question, which `speaker` has asked.
+
+    With `now`, a pause adds dates in its zone. A person's system message is an instruction only if the prompt
+    `is_for_person`, that is, for the person's own credential.
+    """
+    entries = [*choice.opening, *choice.end]
+    questions = [entry for entry in entries if entry.is_question]
+    dates = _list_dates(questions, now)
+    names = _list_names([*(entry.row.get("name") for entry in questions), speaker])
+    labels = [f"{date} {name}".strip() for date, name in zip(dates, names, strict=True)]
+    label_of = dict(zip(questions, labels, strict=False))  # the last label is the new question's
+
+    lines = []
+    for entry in entries:
+        # Labels are on the user's side, because a model would imitate them in its own messages.
+        if choice.has_gap and choice.opening and choice.end and entry is choice.end[0]:
+            lines.append(Line("user", GAP, entry.turn))
+        if label := label_of.get(entry):
+            lines.append(Line("user", label, entry.turn))
+        lines.append(_make_line(entry, is_for_person=is_for_person))
+    return lines, labels[-1]
+
+
+def _make_line(entry: Entry, *, is_for_person: bool) -> Line:
+    """Return an entry with its role in the prompt. Steps, and a system message that may not instruct, get "user"."""
+    if entry.row["role"] == "SYSTEM" and not is_for_person and read_metadata(entry.row, BY_PERSON):
+        return Line("user", defuse_blocks(entry.text), entry.turn)
+    return Line("user" if entry.steps else entry.row["role"].lower(), entry.text, entry.turn)
+
+
+def _list_dates(questions: Sequence[Entry], now: datetime | None) -> list[str]:
+    """Return a date or "" for each question, and for the new one.
+
+    Those after a pause have a date. So has the first, if there is any pause.
+    """
+    if now is None:
+        return [""] * (len(questions) + 1)
+    timestamps = [*map(get_timestamp, questions), from_datetime(now)]
+    pauses = [later - earlier > PAUSE for earlier, later in pairwise(timestamps)]
+    return [
+        f"[{datetime.fromtimestamp(timestamp / SECOND, now.tzinfo):%Y-%m-%d}]" if is_dated else ""
+        for timestamp, is_dated in zip(timestamps, [any(pauses), *pauses], strict=True)
+    ]
+
+
+def _list_names(speakers: Sequence[str | None]) -> list[str]:
+    """Return a label such as `[from Odile]` for each named speaker. All are "" unless there are several names."""
+    are_several = len(set(filter(None, speakers))) > 1
+    return [format_name(name) if name and are_several else "" for name in speakers]

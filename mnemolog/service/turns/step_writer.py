@@ -1,0 +1,298 @@
+"""Store the steps of a turn idempotently: replies with calls, and results.
+
+A step's key part (see `replies.py`) is made of its role, its calls' ids, and a count of earlier steps with the same.
+`turn.run` stores its replies with calls through `moves.py` instead.
+
+A step of a long turn reads only the last replies, and leaves it to the sequencer to recognize a retry. The whole turn
+is read only for a retry, or if the calls lack ids of their own.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from itertools import count
+from typing import Any
+
+from mnemolog.domain.call_states import GIVEN_UP
+from mnemolog.domain.model_apis.calls import list_calls
+from mnemolog.domain.model_apis.outcomes import FAILURE, Failure
+from mnemolog.domain.ports.queries import MessageRow, PageEnd
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import (
+    OWN_LIST,
+    Call,
+    extract_calls,
+    get_call_key,
+    is_step,
+    is_unfinished,
+    pair_steps,
+    read_calls,
+)
+from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.outcomes import Accepted, Reason
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import Message, ToolCall
+from mnemolog.service.conversations.writing import fit_message, send_messages
+from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.models import parse_metadata, parse_request
+from mnemolog.service.ports import Ports
+from mnemolog.service.turns import pairs
+from mnemolog.service.turns.live_steps import drop_live_steps
+from mnemolog.service.turns.models import NewAnswer
+from mnemolog.service.turns.replies import Replies, Texts, extend_key
+
+# A turn with fewer rows is read whole. Of a longer one, only the last replies are read at first.
+_SHORT_TURN_ROWS, _LAST_REPLIES = 12, 2
+
+
+class StepWriter:
+    """Stores the steps of one question's turn. Each is checked against the `texts` that its model had."""
+
+    def __init__(self, ports: Ports, ctx: Context, question: MessageRow, texts: Texts | None = None) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._question = question
+        self._texts = texts or {}
+        self._replies = Replies(ports, ctx, question, texts)
+
+    async def store_call(self, reply: NewAnswer, answer_part: str) -> Message:
+        """Store a reply with calls. It comes back withdrawn if the turn already has its answer."""
+        step = await self._find_or_store_call(reply)
+        return step.model_copy(update={"withdrawn": True}) if await self.withdraw_if_ended(step, answer_part) else step
+
+    async def store_results(
+        self, results: Mapping[str, str], failures: Mapping[str, Failure], *, is_whole: bool
+    ) -> list[Message]:
+        """Store the results of calls, by the calls' ids or else their tools' names.
+
+        `is_whole` says that the model gets them uncut. Raises ServiceError if the turn has calls, and a key names none
+        of them.
+        """
+        if real_result := await self._find_real_result(results):
+            return [await self._replies.check_late(real_result)]
+
+        replies = await self._read_short_turn()
+        if replies is None:  # a long turn: try without reading it, if each result is for exactly one recent call
+            last_ids = Counter(call.id for call in _list_runnable_calls(await self._read_last_replies()))
+            if all(last_ids[key] == 1 for key in results):
+                stored = await self._store_new_steps(self._make_results(results, failures, (), is_whole=is_whole))
+                if stored:
+                    return stored
+            replies = await pairs.read_replies(self._ports, self._ctx.tenant, self._question)
+
+        calls = _list_runnable_calls(replies)
+        _check_result_keys(results, calls)
+
+        names = {call.name for call in calls if not call.id}
+        messages = self._make_results(results, failures, names, is_whole=is_whole)
+        steps = [*filter(is_step, replies)]
+        # While a call still lacks its result, an equal stored result belongs to an earlier call with the same id.
+        is_awaited = any(call and call.key in results and result is None for _, call, result in pair_steps(steps))
+        return await self._store_steps(messages, steps, {row["id"] for row in steps if is_awaited})
+
+    async def drop_finished(self, calls: Sequence[ToolCall]) -> list[ToolCall]:
+        """Return the open calls without those whose result was stored under this key, and has been erased since."""
+        if not calls or self._ctx.idempotency_key is None:
+            return [*calls]
+
+        command_ids = {row.get("command") for row in await self._read_steps()}
+        unfinished = []
+        for call in calls:
+            # Find the first key part of this call's results that no stored row has. If that is spent, its row is
+            # erased.
+            parts = (_make_key_part("tool", nth, [call.id or call.name]) for nth in count())
+            part = next(
+                part for part in parts if self._ports.bus.make_id(extend_key(self._ctx, part)) not in command_ids
+            )
+            if not await self._replies.is_key_spent(part):
+                unfinished.append(call)
+        return unfinished
+
+    async def withdraw_if_ended(self, step: Message, answer_part: str) -> bool:
+        """Withdraw a step that follows its turn's answer, so that it is not run. Return whether it was such a step."""
+        if step.withdrawn or not await self._follows_answer(step.id, answer_part):
+            return False
+        await self._replies.withdraw(step.id, "ended")
+        return True
+
+    async def check_new_steps(self, rows: Sequence[MessageRow], outcome: Accepted) -> list[Message]:
+        """Check steps as `Replies.check_late` does, at a cost that does not grow with the length of their turn."""
+        texts = self._texts
+        if not outcome.repeated:
+            # The stream's version counts all its facts, and a message's number only the additions.
+            other_fact_count = outcome.facts[0].version - rows[0]["number"]
+            texts = await drop_live_steps(self._ports, self._ctx.tenant, self._question["id"], texts, other_fact_count)
+        return [await self._replies.check_late(row, texts) for row in rows]
+
+    async def _find_real_result(self, results: Mapping[str, str]) -> MessageRow | None:
+        """Return the result that a slower attempt has stored by now for the one call that `results` gives up."""
+        if [*results.values()] != [GIVEN_UP]:
+            return None
+        (call_id,) = results
+
+        stored = [result for _, call, result in pair_steps(await self._read_steps()) if call and call.id == call_id]
+        result = stored[-1] if stored else None
+        if result is None or result["content"] == GIVEN_UP:
+            return None
+        # The record of an erased result names no call.
+        return result if get_call_key(parse_metadata(result["metadata"])) == call_id else None
+
+    def _make_results(
+        self, results: Mapping[str, str], failures: Mapping[str, Failure], names: Container[str], *, is_whole: bool
+    ) -> list[NewAnswer]:
+        """Return a message for each result. The keys that are in `names` are those of tools, and the others are ids."""
+        messages = []
+        for key, text in results.items():
+            marks: dict[str, Any] = {} if is_whole else {OWN_LIST: True}
+            if key in failures:
+                marks[FAILURE] = failures[key]
+            fields = {"role": "tool", "question": self._question["id"], "text": text, "metadata": marks}
+            messages.append(parse_request(NewAnswer, {**fields, "tool_name" if key in names else "tool_call_id": key}))
+        return messages
+
+    async def _find_or_store_call(self, reply: NewAnswer) -> Message:
+        """Store a reply with calls, or return the one that an earlier attempt has stored."""
+        replies = await self._read_short_turn()
+        # A long turn: try without reading it, if each call has an id that is not among the recent ones.
+        if replies is None:
+            used_ids = {"", *(call.id for call in _list_runnable_calls(await self._read_last_replies()))}
+            if used_ids.isdisjoint(call.id for call in extract_calls(reply.metadata)):
+                stored = await self._store_new_steps([reply])
+                if stored:
+                    return stored[0]
+            replies = await pairs.read_replies(self._ports, self._ctx.tenant, self._question)
+
+        steps = [*filter(is_step, replies)]
+        # An equal call is no retry if the caller has itself stored the result of the stored one.
+        done_ids = {
+            row["id"]
+            for row, call, result in pair_steps(steps)
+            if call and result and _is_known_to_caller(result, self._texts, needs_text=bool(call.id))
+        }
+        (step,) = await self._store_steps([reply], steps, done_ids)
+        return step
+
+    async def _follows_answer(self, step_id: str, answer_part: str) -> bool:
+        """Tell whether this call's idempotency key has stored its answer before a step."""
+        if self._ctx.idempotency_key is None:
+            return False
+        step = await self._ports.queries.message(self._ctx.tenant, step_id)
+        if step is None:
+            return False
+
+        answer_command = self._ports.bus.make_id(extend_key(self._ctx, answer_part))
+        async with aclosing(pairs.iterate_before(self._ports, self._ctx.tenant, step)) as earlier_rows:
+            async for row in earlier_rows:
+                if row.get("command") == answer_command:
+                    return True
+                # The turn was open at its last live call, or else a regeneration has opened it again.
+                is_own_call = row.get("question") == step["question"] and row["role"] == "ASSISTANT" and is_step(row)
+                if row["number"] <= self._question["number"] or (is_own_call and not row.get("withdrawn")):
+                    break
+        return False
+
+    async def _store_new_steps(self, messages: Sequence[NewAnswer]) -> list[Message]:
+        """Store steps without reading their turn. Return none if their calls' ids have been used under this key."""
+        keyed_ctx = extend_key(self._ctx, _make_key_part(messages[0].role, 0, _list_call_keys(messages)))
+        chat = pairs.make_filter(self._question)
+        try:
+            rows, outcome = await send_messages(self._ports, keyed_ctx, chat, messages)
+        except ServiceError as error:
+            if error.reason is not Reason.KEY_REUSED:
+                raise
+            return []
+        return [] if outcome.repeated else await self.check_new_steps(rows, outcome)
+
+    async def _store_steps(
+        self, messages: Sequence[NewAnswer], steps: Sequence[MessageRow], done_ids: Container[str]
+    ) -> list[Message]:
+        """Store steps under a key part of their calls' ids, or return those that a first attempt has stored.
+
+        Some servers number their calls anew in each reply. So another step with the same ids takes the next part, as
+        does one that equals a step in `done_ids`.
+        """
+        chat = pairs.make_filter(self._question)
+        expected = [_describe_step(fit_message(new, chat).text, new.metadata) for new in messages]
+        call_keys = _list_call_keys(messages)
+
+        for nth in count():
+            keyed_ctx = extend_key(self._ctx, _make_key_part(messages[0].role, nth, call_keys))
+            command_id = self._ports.bus.make_id(keyed_ctx)
+            if rows := [row for row in steps if row.get("command") == command_id]:
+                stored = [_describe_step(row["content"], parse_metadata(row["metadata"])) for row in rows]
+                if rows[0]["id"] not in done_ids and all(step in expected for step in stored):
+                    break  # a retry: these rows are the steps
+                continue  # other steps have this key part
+
+            try:
+                rows = await self._replies.append(keyed_ctx, messages)
+                break
+            except ServiceError as error:
+                if error.reason is not Reason.KEY_REUSED:  # Otherwise a concurrent attempt has taken this part.
+                    raise
+
+        return [await self._replies.check_late(row) for row in rows]
+
+    async def _read_short_turn(self) -> list[MessageRow] | None:
+        """Return the turn's replies, or None if many messages follow its question."""
+        chat, after = pairs.make_filter(self._question), PageEnd(self._question["created"], self._question["id"])
+        rows = await self._ports.queries.messages(self._ctx.tenant, chat, 0, _SHORT_TURN_ROWS, after)
+        return pairs.select_replies(self._question, rows) if len(rows) < _SHORT_TURN_ROWS else None
+
+    async def _read_last_replies(self) -> list[MessageRow]:
+        """Return those of the model's last replies in the conversation that belong to this turn."""
+        replies = replace(pairs.make_filter(self._question), role="ASSISTANT")
+        rows = await pairs.read_before(self._ports, self._ctx.tenant, replies, None, _LAST_REPLIES)
+        return [row for row in rows if row.get("question") == self._question["id"]]
+
+    async def _read_steps(self) -> list[MessageRow]:
+        return [*filter(is_step, await pairs.read_replies(self._ports, self._ctx.tenant, self._question))]
+
+
+def _check_result_keys(results: Mapping[str, str], calls: Sequence[Call]) -> None:
+    """Raise ServiceError if the turn has calls, and a result names none of them."""
+    keys = dict.fromkeys(call.key for call in calls)
+    if calls and (unknown := results.keys() - keys):
+        detail = f"this turn has no call {min(unknown)!r}; its last calls are {', '.join([*keys][-10:])}"
+        raise invalid_argument(detail, "results")
+
+
+def _make_key_part(role: str, nth: int, call_keys: Sequence[str]) -> str:
+    """Return the key part of a step. `nth` counts the turn's earlier steps with this role and these call keys."""
+    return proposal_id(role, str(nth), *call_keys)
+
+
+def _list_call_keys(messages: Sequence[NewAnswer]) -> list[str]:
+    return [key for new in messages for key in _describe_step(new.text, new.metadata)[1]]
+
+
+def _list_runnable_calls(replies: Iterable[MessageRow]) -> list[Call]:
+    """Return the calls of replies. A program that reads them from a reply itself may run those of an unfinished one."""
+    calls: list[Call] = []
+    for row in replies:
+        if is_unfinished(row):
+            calls += [Call(**call) for call in list_calls(parse_metadata(row["metadata"]))]
+        else:
+            calls += read_calls(row)
+    return calls
+
+
+def _is_known_to_caller(result: MessageRow, texts: Texts, *, needs_text: bool) -> bool:
+    """Tell whether `texts` has a result as its caller stored it, and not as a line of an earlier attempt.
+
+    A text that was left out may be either. It counts, unless `needs_text` is set.
+    """
+    if result["id"] not in texts:
+        return False
+    text = texts[result["id"]]
+    return not needs_text if text is None else text == result["content"].replace(NO_WORDS, "")
+
+
+def _describe_step(text: str, metadata: Mapping[str, Any] | None) -> tuple[str, list[str], list[str]]:
+    """Return what makes two steps equal: the text, the keys of the calls, and the calls themselves."""
+    calls = extract_calls(metadata)
+    keys = [call.key for call in calls] or [get_call_key(metadata) or ""]
+    return text, keys, [f"{call.name}({call.arguments})" for call in calls]
