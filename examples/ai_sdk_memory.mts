@@ -141,7 +141,10 @@ class Turn {
   async storeReply(content: Reply["content"], { unified, raw }: Reply["finishReason"]) {
     const calls = content.filter((part) => part.type === "tool-call");
     const hasReason = unified !== "other" || raw !== undefined;
-    if (calls.length && !hasReason) throw new NoAnswer("failed");
+    const replacesAnswer = !calls.length && this.state.replaces?.length;
+    if ((calls.length || replacesAnswer) && !hasReason) throw new NoAnswer("failed");
+    if (replacesAnswer && unified === "length") throw new NoAnswer("cut");
+    if (replacesAnswer && unified === "content-filter") throw new NoAnswer("refused");
 
     // The SDK folds the provider's rarer reasons into these two.
     const finishReason = unified === "stop" || unified === "other" ? raw : unified;

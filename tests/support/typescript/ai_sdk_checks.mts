@@ -144,6 +144,13 @@ check("a reply that is cut or broken runs no tool", async (app) => {
   assert.deepEqual([(await app.ask(request, { text: "Sorry." })).text, app.paid], ["Sorry.", []]);
 });
 
+check("a regeneration that is cut or broken replaces no answer", async (app) => {
+  const { questionId } = await app.ask({ question: "How do I get there?" }, { text: "By train." });
+  await assert.rejects(app.ask({ regenerates: questionId }, { text: "By", reason: "length" }), { reason: "cut" });
+  await assert.rejects(app.ask({ regenerates: questionId }, { text: "By", reason: null }), { reason: "failed" });
+  assert.deepEqual((await app.read()).slice(1).map(({ text }) => text), ["By train."]);
+});
+
 check("a regeneration replaces the answer, and the application's copy of withdrawn turns reaches no model", async (app) => {
   const { questionId } = await app.ask({ question: "Refund it to Bern." }, REFUND, { text: "First." });
   assert.match(app.prompts[1], /paid\. &lt;recalled/);
