@@ -7,9 +7,7 @@ import contextvars
 import inspect
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import (
-    aclosing,
-)
+from contextlib import aclosing
 from itertools import islice
 from typing import Any
 
