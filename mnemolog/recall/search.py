@@ -16,6 +16,7 @@ from mnemolog.domain.ports.search import (
     MessageAnswer,
     MessageQuestion,
     PastMoment,
+    RankedMemory,
     SearchAnswer,
     SearchQuestion,
     Secrets,
@@ -36,7 +37,7 @@ from mnemolog.projections.words.owners import WordSearch
 from mnemolog.recall.calibration.calibrator import Calibrator
 from mnemolog.recall.history.recent_queries import RecentQueries
 from mnemolog.recall.language.passages import keep_ends
-from mnemolog.recall.memories.handbook import order_shared
+from mnemolog.recall.memories.handbook import ask_for_section, order_shared
 from mnemolog.recall.memories.search import HybridSearch
 from mnemolog.recall.messages import MessageSearch
 from mnemolog.recall.planning.memory_questions import ask_for_memories, ask_for_shared
@@ -153,11 +154,15 @@ class ScopedSearch:
 
     async def _find_shared(self, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
         """Search shared memories. If their partition is away, they count as one memory that is waiting."""
+        partition = self._find_partition(scope)
+        section_hits: Sequence[RankedMemory] = ()
         try:
-            hits, waiting = await self._memories.find(self._find_partition(scope), scope, question, query)
+            hits, waiting = await self._memories.find(partition, scope, question, query)
+            if section_question := ask_for_section(question, hits):
+                section_hits, _ = await self._memories.find(partition, scope, section_question, query)
         except Unavailable:
             return SearchAnswer([], waiting=1)
-        return SearchAnswer(order_shared(hits, question.text), waiting)
+        return SearchAnswer(order_shared(hits, section_hits, question.text), waiting)
 
     async def find_secrets(self, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
         """Return which of some messages give a secret."""

@@ -5,14 +5,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from mnemolog.domain.page_subjects import LABEL_COLUMNS, SUBJECT, name_subject
 from mnemolog.domain.ports.queries import MemoryRow
-from mnemolog.domain.ports.search import RankedMemory
+from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
+from mnemolog.domain.values.conditions import AnyOf, Comparison, Condition
 from mnemolog.recall.weights import WEIGHTS
 
 _MOST_HEADING_CHARACTERS = 300
+_MOST_ASKED_HEADING_CHARACTERS = 100
 _MOST_NAME_CHARACTERS = 80
 _NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
 """A word of a file's name, without the signs by which it could pass for another part of a context."""
@@ -60,19 +63,46 @@ def remove_heading_words(query: str, headings: str) -> str:
     return _WORD.sub(lambda word: "" if word[0].casefold() in heading_words else word[0], query)
 
 
-def order_shared(hits: Sequence[RankedMemory], query: str) -> list[RankedMemory]:
+def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> SearchQuestion | None:
+    """Return a search within the sections that the query may name, or None if the first `hits` are enough.
+
+    A long procedure scores below the many short texts that mention its heading's words, so the limit may have cut it.
+    """
+    heading = question.text.strip(" \n.?!")
+    if len(hits) < question.limit or not 0 < len(heading) <= _MOST_ASKED_HEADING_CHARACTERS:
+        return None
+    sections = list(filter(None, map(_get_section, hits)))
+    if not sections:
+        return None
+
+    query_words = _find_words(heading)
+    named_sections = tuple(section for section in sections if _find_words(section) <= query_words)
+    has_heading = Condition((Comparison("section", "$icontains", (heading,)),))
+    is_further_part = Condition((Comparison("section", "$in", named_sections),))
+    callers_tests = question.where.tests if question.where else ()
+    where = Condition((*callers_tests, AnyOf((has_heading, is_further_part))))
+    return replace(question, where=where, must_match=False)
+
+
+def order_shared(hits: Sequence[RankedMemory], section_hits: Sequence[RankedMemory], query: str) -> list[RankedMemory]:
     """Return shared hits in the order in which they get a context's places, with scores to match.
 
     If the query is a heading, its section comes first. A score cannot tell a heading from the same words in a text.
+    `section_hits` answer `ask_for_section`, and count only if the query names them.
     """
     query_words = _find_words(query) if len(query) <= _MOST_HEADING_CHARACTERS else set()
-    named = [hit for hit in hits if _is_under_heading(hit, query_words)]
+    named = {hit.memory["id"]: hit for hit in (*hits, *section_hits) if _is_under_heading(hit, query_words)}
     if not named:
         return _prefer_steps(hits)
 
-    named.sort(key=lambda hit: _rank_in_section(hit, query_words))
-    ordered = [*named, *(hit for hit in hits if hit not in named)]
-    return [hit._replace(score=former.score) for hit, former in zip(ordered, hits, strict=True)]
+    ordered = sorted(named.values(), key=lambda hit: _rank_in_section(hit, query_words))
+    ordered += [hit for hit in hits if hit.memory["id"] not in named]
+    scores = sorted((hit.score for hit in ordered), reverse=True)
+    return [hit._replace(score=score) for hit, score in zip(ordered, scores, strict=True)]
+
+
+def _get_section(hit: RankedMemory) -> str:
+    return str(_read_metadata(hit.memory).get("section", ""))
 
 
 def _is_under_heading(hit: RankedMemory, query_words: set[str]) -> bool:
@@ -84,12 +114,12 @@ def _is_under_heading(hit: RankedMemory, query_words: set[str]) -> bool:
 
 
 def _rank_in_section(hit: RankedMemory, query_words: set[str]) -> tuple[bool, bool, int]:
-    """Return a sort key: steps before other text, a section before its subsections, and parts in their order."""
+    """Return a sort key: a section before its subsections, steps before other text, and parts in their order."""
     text = hit.memory["content"]
     headings = find_headings(hit.memory)
     is_in_subsection = not _find_words(headings.rpartition(" / ")[2]) <= query_words
     part = _PART_NUMBER.match(text, len(headings))
-    return not has_steps(text), is_in_subsection, int(part[1]) if part else 1
+    return is_in_subsection, not has_steps(text), int(part[1]) if part else 1
 
 
 def _find_words(text: str) -> set[str]:

@@ -297,8 +297,9 @@ def write_steps(first, last):
 @pytest.mark.parametrize(("query", "is_found"), [("how to renew?", True), ("How to renew a pass?", False)])
 def test_a_section_that_is_asked_by_its_heading_beats_texts_with_the_same_words(memory, query, is_found):
     section = f"Badges / How to renew: {write_steps(1, 3)}"
-    share_sections(memory, section, *(f"Desk {n}: Ask how to renew a pass." for n in range(4)))
+    share_sections(memory, section, *(f"Desk {n}: Ask how to renew a pass." for n in range(20)))
     assert (section in list_shared(memory, query, threshold=0)) == is_found
+    assert section not in list_shared(memory, query, threshold=0, where={"section": {"$contains": "Desk"}})
 
 
 def test_the_parts_of_a_procedure_get_room_before_another_section(memory):
