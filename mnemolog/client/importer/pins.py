@@ -40,9 +40,11 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
     """
     best = find_successor(pinned, old_rules, new_rules)
     successors = [best] if best else []
-    section = [rule for rule in new_rules if rule.origin == pinned.origin and _share_section(rule, pinned)]
+    if len(pinned.lines) <= 1:
+        return [rule.key for rule in successors]
 
-    for line in pinned.lines if len(pinned.lines) > 1 else ():
+    section = [rule for rule in new_rules if rule.origin == pinned.origin and _share_section(rule, pinned)]
+    for line in pinned.lines:
         words = _find_words(line)
         # Of equally good rules the first wins, so a line that a successor has pins no further rule.
         closest = max([*successors, *section], key=partial(_rate_line, line, words), default=None)

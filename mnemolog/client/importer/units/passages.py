@@ -160,12 +160,8 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
     joined: list[Passage] = []
     introduction = None
     for passage in passages:
-        if (
-            not introduction
-            or passage.labels == introduction.labels
-            or not is_within(passage.labels, introduction.labels)
-        ):
-            # This passage is not in a container below the introduction, so it ends that, and may be the next one.
+        if introduction is None or not _is_below(passage, introduction):
+            # This passage ends the introduction, and may be the next one.
             introduction = passage if passage.introduces else None
         elif not is_within(joined[-1].labels, passage.labels):
             # This is a container's first passage. Once copied, the introduction is no longer needed by itself.
@@ -174,3 +170,8 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
                 joined.pop()
         joined.append(passage)
     return joined
+
+
+def _is_below(passage: Passage, outer: Passage) -> bool:
+    """Tell whether a passage is in a further container within those of another."""
+    return passage.labels != outer.labels and is_within(passage.labels, outer.labels)

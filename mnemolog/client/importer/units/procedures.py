@@ -49,7 +49,11 @@ def join_procedures(passages: Sequence[PlacedPassage]) -> None:
         for placed in passages[step.start : next_step.end]:
             _include(placed, depth)
 
-    # The last step may introduce containers: "3. Run the installer:", and then a tab for each system.
+    _include_final_containers(passages)
+
+
+def _include_final_containers(passages: Sequence[PlacedPassage]) -> None:
+    """Include the containers that a last step introduces: "3. Run the installer:", and a tab for each system."""
     step_path = None
     for previous, placed in pairwise(passages):
         if step_path is None and previous.is_in_procedure and _list_lines(previous.passage)[-1].endswith(":"):
