@@ -105,12 +105,11 @@ class Weights:
     least_lasting: float = 0.35
     """The value from which a message is a statement."""
     whole_secret: float = 0.6
-    """The share of a message's own vector in its value as a secret; its best token has the rest."""
-    secret_without_tokens: float = 0.6
-    """That share if the model has no token vectors. Alone, a message's vector raises too many false alarms."""
+    token_secret: float = 0.35
+    """The weights of a message's own vector, and of its most suspect token, in its value as a secret."""
     secret_discounts: tuple[float, float] = (0.1, 0.2)
     """That value loses these shares of the message's values as a lasting fact and as a change."""
-    secret_wording: float = 0.4
+    secret_wording: float = 0.45
     secret_code: float = 0.15
     """It gains this share of the score of its wording, and this much for something like a code."""
     secret: float = 0.8
@@ -140,9 +139,11 @@ class Weights:
     """Only a statement up to this size takes the place of a matching message."""
 
     # Recent messages
-    resuming_bytes: int = 30
+    resuming_bytes: int = 50
+    resuming_question_bytes: int = 30
+    """A turn up to this size may continue the last chat. A question must be shorter, as most name their subject."""
     ending_share: float = 0.2
-    """A turn up to this size, such as "still broken", reserves this share of the budget for the last chat's ending."""
+    """Such a turn reserves this share of the budget for the last chat's ending."""
     surely_full: float = 1.5
     """If the other lines are estimated at this multiple of the budget, no recent message is read."""
 

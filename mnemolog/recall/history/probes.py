@@ -75,7 +75,7 @@ class Probes:
             return _discount_secrecy(await self._probe_tokens(places, calibration))
 
         values = _discount_secrecy(await self._probe_whole(places, calibration.message_probes))
-        values[:, SECRET] *= WEIGHTS.secret_without_tokens
+        values[:, SECRET] *= WEIGHTS.whole_secret
         # In the vector of a whole request, an aside hardly shows as a fact, but its kind does.
         values[:, LASTING] += WEIGHTS.aside * values[:, TOLD_KINDS].max(axis=1)
         return values
@@ -91,7 +91,7 @@ class Probes:
 
         # Any rare name looks like a password, and an ordinary word becomes one only by its sentence.
         whole = await self._probe_whole(places, calibration.message_probes[[SECRET]])
-        values[:, SECRET] += WEIGHTS.whole_secret * (whole[:, 0] - values[:, SECRET])
+        values[:, SECRET] = WEIGHTS.whole_secret * whole[:, 0] + WEIGHTS.token_secret * values[:, SECRET]
         return values
 
 

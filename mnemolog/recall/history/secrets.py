@@ -26,9 +26,10 @@ _NAMED_SECRET = re.compile(
     re.IGNORECASE,
 )
 """Any word for a password, or a vaguer word that is given a value."""
-_DATE_OR_AMOUNT = re.compile(
-    r"\b(?:(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d|\d{1,3}[ .]?000)\b(?![ .-]?\d)"
-)
+_DATE = r"(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d"
+_AMOUNT = r"\d{1,3}[ .]?000|\d{1,3}[05]0-\d{1,3}[05]0"
+_DATE_OR_AMOUNT = re.compile(rf"\b(?:{_DATE}|{_AMOUNT})\b(?![ .-]?\d)", re.ASCII)
+"""Long numbers that are harmless, such as "2026-03-01", "120 000" and "800-1200"."""
 _LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
 _NUMBER_WORD = "|".join(
     word for language in LANGUAGES if language.spaced for word in re.findall(r"\w{3,}", language.counts)
@@ -38,17 +39,25 @@ _CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
 """What may be a short code, but may as well be a price or the name of a product."""
 
 
-def rate_secrecy(text: str, secrecy: float) -> float:
-    """Add a text's wording to the value of the model's probe. Return infinity if a name or a form gives it away."""
+def rate_secrecy(text: str, probed: float | None = None) -> float:
+    """Add a text's wording to its probes' value, if it has one. Return infinity if a name or a form gives it away."""
     text = keep_ends(text, _JUDGED_CHARACTERS)
     has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
-    if has_number or _NAMED_SECRET.search(text) or mask_secrets(text) != text:
+    if has_number or has_credential(text):
         return math.inf
 
     wording = score_wording(keep_ends(text, _SCORED_CHARACTERS))
-    if len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording:
-        secrecy += WEIGHTS.buried_secret
-    return secrecy + WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
+    secrecy = WEIGHTS.secret_wording * wording + WEIGHTS.secret_code * bool(_CODE.search(text))
+    if probed is None:
+        return secrecy
+    is_buried = len(text) > SHORT_CHARACTERS and wording >= WEIGHTS.suspect_wording
+    return secrecy + probed + WEIGHTS.buried_secret * is_buried
+
+
+def has_credential(text: str) -> bool:
+    """Tell whether a text names a password or a code, or has something in the form of a key."""
+    text = keep_ends(text, _JUDGED_CHARACTERS)
+    return bool(_NAMED_SECRET.search(text)) or mask_secrets(text) != text
 
 
 def asks_for_secret(message: str, *, gets_fact: bool) -> bool:

@@ -78,7 +78,7 @@ class History:
         final = [place for place in rows if not self._lacks_probe(place)]
         ratings = await process_text(
             sum(len(row["content"]) for row in rows.values()),
-            lambda: {place: rate_secrecy(row["content"], probed.get(place, 0.0)) for place, row in rows.items()},
+            lambda: {place: rate_secrecy(row["content"], probed.get(place)) for place, row in rows.items()},
         )
         self._secrecy.update((place, ratings[place]) for place in final)
         return ratings

@@ -8,9 +8,7 @@ from functools import cache
 from mnemolog.projections.messages.table import Mask, MessageTable, Places
 from mnemolog.projections.words.splitting import has_question
 from mnemolog.projections.words.terms import Codes, terms
-from mnemolog.recall.history.secrets import (
-    rate_secrecy,
-)
+from mnemolog.recall.history.secrets import rate_secrecy
 from mnemolog.recall.language.lists import LANGUAGES
 from mnemolog.recall.language.passages import add_last_question, split_sentences_keeping_dates
 from mnemolog.recall.language.wording import Phrases, is_small_talk, split_words

@@ -53,6 +53,12 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
     return thread[::-1]
 
 
+def may_resume(turn: str) -> bool:
+    """Tell whether a turn is so short that it may continue the last chat, as "still broken" does."""
+    most_bytes = WEIGHTS.resuming_question_bytes if has_question(turn) else WEIGHTS.resuming_bytes
+    return len(turn.encode()) <= most_bytes
+
+
 def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
     """Return the few hits that a turn inherits from the search for an earlier turn. A question keeps its short reply.
 

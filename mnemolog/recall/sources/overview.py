@@ -1,6 +1,7 @@
 """Answer a question that looks back and names no subject, such as "What do you know about me?".
 
 No text is more similar to such a question than another, so it gets the user's own messages, newest first.
+It does not ask for their passwords, so these stay out. A mere guess at a secret hides nothing here.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ import numpy as np
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import RankedMessage
 from mnemolog.projections.messages.table import Mask, MessageTable
+from mnemolog.projections.words.long_texts import process_rows
 from mnemolog.projections.words.splitting import fold_text
 from mnemolog.recall.history.exchanges import find_exchanges
+from mnemolog.recall.history.secrets import has_credential
 from mnemolog.recall.history.snapshot import History
-from mnemolog.recall.language.wording import (
-    is_small_talk,
-)
+from mnemolog.recall.language.wording import is_small_talk
 from mnemolog.recall.planning.asks_overview import asks_for_overview
 from mnemolog.recall.weights import WEIGHTS
 
@@ -54,11 +55,17 @@ async def collect_overview(history: History, among: Mask, limit: int) -> list[Ra
         if len(chosen) >= limit:
             break
 
-    return [
-        RankedMessage(row, -WEIGHTS.overview_step * rank)
-        for rank, shown in enumerate(list(chosen.values())[:limit])
-        for row in shown
-    ]
+    newest = list(chosen.values())[:limit]
+    return await process_rows(chain(*newest), lambda: _list_hits(newest))
+
+
+def _list_hits(units: Sequence[Sequence[MessageRow]]) -> list[RankedMessage]:
+    """Return the units' messages with falling scores, except for the units that have a credential."""
+    hits = []
+    for rank, rows in enumerate(units):
+        if not any(has_credential(row["content"]) for row in rows):
+            hits += [RankedMessage(row, -WEIGHTS.overview_step * rank) for row in rows]
+    return hits
 
 
 def _is_informative(rows: Sequence[MessageRow]) -> bool:

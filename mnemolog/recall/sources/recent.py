@@ -18,13 +18,14 @@ from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import MessageQuestion, RankedMessage, Source
 from mnemolog.projections.messages.table import NONE, Mask, select_top
 from mnemolog.recall.history.snapshot import History
-from mnemolog.recall.language.passages import add_last_question
+from mnemolog.recall.language.passages import add_last_question, split_sentences_keeping_dates
+from mnemolog.recall.planning.thread import may_resume
 from mnemolog.recall.sources.room import may_leave_room
-from mnemolog.recall.weights import WEIGHTS
 
 _ENDING_MESSAGES = 4
 _OPENING_TURNS = 2
 _BEGINNING_CHARACTERS, _END_CHARACTERS = 180, 120
+_LAST_SENTENCE_CHARACTERS = 200
 _WORD_AT_END, _WORD_AT_START = re.compile(r"\s\S{0,20}\Z"), re.compile(r"\A\S{0,20}\s")
 
 
@@ -33,7 +34,7 @@ async def collect_recent(
 ) -> list[RankedMessage]:
     """Return the recent messages, newest first. Nothing is read if the lines that were `found` leave no room."""
     has_room = may_leave_room(found, question.recent_tokens)
-    if not has_room and len(question.turn.encode()) > WEIGHTS.resuming_bytes:
+    if not has_room and not may_resume(question.turn):
         return []
 
     table = history.table
@@ -92,7 +93,11 @@ def _shorten(row: MessageRow) -> MessageRow:
         return row
     beginning = _WORD_AT_END.sub("", text[:_BEGINNING_CHARACTERS])
     end = _WORD_AT_START.sub("", text[-_END_CHARACTERS:])
-    return {**row, "content": f"{beginning} … {end}"}
+    if row["role"] == "ASSISTANT":  # The next turn goes on from an answer's last sentence, so that is not cut.
+        sentences = split_sentences_keeping_dates(text[-_LAST_SENTENCE_CHARACTERS:])
+        if len(sentences) > 1 and len(sentences[-1]) > len(end):
+            end = sentences[-1]
+    return {**row, "content": f"{beginning} … {end}"} if len(beginning) + len(end) < len(text) else row
 
 
 def _keep_question(row: MessageRow) -> MessageRow:

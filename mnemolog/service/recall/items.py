@@ -13,7 +13,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.recall.memories.handbook import find_headings, name_note
 from mnemolog.recall.packing.context import Candidates, PackedContext
 from mnemolog.recall.packing.lines import ContextLine
-from mnemolog.recall.weights import WEIGHTS
+from mnemolog.recall.planning.thread import may_resume
 from mnemolog.service.conversations.models import Role
 from mnemolog.service.recall.hits import Hits, QueryHits, get_hit_id
 from mnemolog.service.recall.models import ContextItem
@@ -40,7 +40,7 @@ def make_candidates(hits: Hits, corrections: Corrections, searches: Sequence[Que
         statements=messages["statement"],
         ending=messages["ending"],
         recent=messages["recent"],
-        may_resume=len(turn.encode()) <= WEIGHTS.resuming_bytes,
+        may_resume=may_resume(turn),
     )
 
 

@@ -52,6 +52,7 @@ def recall_unasked(memory, **options):
         ("Hi, I'm Tom", "hi"),
         ("Always answer in French.", "Good morning!"),
         ("Always answer in French.", UNRELATED),
+        ("my budget for the sofa is 800-1200", "hi"),
         ("我对花生过敏", "推荐一个零食"),
     ],
 )
@@ -73,6 +74,25 @@ def test_only_a_short_turn_takes_room_from_matches_for_the_ending(memory):
     take_turn(memory, "last", *LETTER)
     assert "shorten" in memory.context(RECIPE, budget=400).text
     assert "shorten" not in memory.context(f"{RECIPE}, and say how long it takes", budget=400).text
+
+
+def test_a_request_may_be_longer_than_a_question_and_still_resume_the_last_chat(memory):
+    store(memory, "recipes", RECIPE_REQUESTS)
+    take_turn(memory, "last", *LETTER)
+    assert "shorten" in memory.context("Go on, and then a recipe for tonight", budget=400).text
+    assert "shorten" not in memory.context("Is there a good recipe for tonight?", budget=400).text
+
+
+def test_a_long_answer_keeps_its_last_sentence_whole(memory):
+    last = f"Of these, I would take the coast road, because it is {'much, ' * 12}much quieter than the others."
+    take_turn(memory, "last", "Plan a ride", "There are many roads to the village. " * 20 + last)
+    assert f" … {last}" in memory.context("hi").text
+
+
+def test_an_overview_has_no_password(memory):
+    facts = ["I live in Porto.", "My order has the number 48213377."]
+    store(memory, "chat", [*facts, "My password is otter.", "mi contraseña es nutria"])
+    assert [item.text for item in memory.context("What do you know about me?").items] == facts
 
 
 def test_a_long_message_keeps_its_ends_and_is_judged_whole(memory):
