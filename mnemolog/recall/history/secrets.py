@@ -22,10 +22,11 @@ _VAGUE_NAME = r"\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|co
 _ASKED_SECRET = re.compile(rf"{_PASSWORD}|(?:{_VAGUE_NAME}|secret|security|\bid|number|nummer|digits)\b", re.IGNORECASE)
 _NAMED_SECRET = re.compile(
     rf"{_PASSWORD}|(?:{_VAGUE_NAME})"
-    rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])",
-    re.IGNORECASE,
+    rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])"
 )
-"""Any word for a password, or a vaguer word that is given a value."""
+"""Any word for a password, or a vaguer word that is given a value, in lower case."""
+_SERIAL_KEY = re.compile(r"-(?<=[A-Z\d]{4}-)(?=[A-Z-]{0,10}\d)[A-Z\d]{4,5}-[A-Z\d]{4,5}\b")
+"""Groups of capitals and digits, as in "HK4M-7TQ2-B9XD". It begins at the first hyphen, which is found fast."""
 _DATE = r"(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d"
 _AMOUNT = r"\d{1,3}[ .]?000|\d{1,3}[05]0-\d{1,3}[05]0"
 _DATE_OR_AMOUNT = re.compile(rf"\b(?:{_DATE}|{_AMOUNT})\b(?![ .-]?\d)", re.ASCII)
@@ -34,15 +35,15 @@ _LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
 _NUMBER_WORD = "|".join(
     word for language in LANGUAGES if language.spaced for word in re.findall(r"\w{3,}", language.counts)
 )
-_SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b", re.IGNORECASE)
-_CODE = re.compile(r"\d(?:[ -]?\d){2}(?<!00)\b|[^\W\d]{4}[_-]?\d")
-"""What may be a short code, but may as well be a price or the name of a product."""
+_SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b")
+_CODE = re.compile(r"\d(?:(?:[ -]?\d){2}(?<!00)\b|(?<=[^\W\d]{4}\d)|(?<=[^\W\d]{4}-\d))")
+"""What may be a short code, such as "417" or "otter7", but may as well be a price or the name of a product."""
 
 
 def rate_secrecy(text: str, probed: float | None = None) -> float:
     """Add a text's wording to its probes' value, if it has one. Return infinity if a name or a form gives it away."""
     text = keep_ends(text, _JUDGED_CHARACTERS)
-    has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(text)
+    has_number = _LONG_NUMBER.search(_DATE_OR_AMOUNT.sub("", text)) or _SPELLED_CODE.search(_lower(text))
     if has_number or has_credential(text):
         return math.inf
 
@@ -57,7 +58,12 @@ def rate_secrecy(text: str, probed: float | None = None) -> float:
 def has_credential(text: str) -> bool:
     """Tell whether a text names a password or a code, or has something in the form of a key."""
     text = keep_ends(text, _JUDGED_CHARACTERS)
-    return bool(_NAMED_SECRET.search(text)) or mask_secrets(text) != text
+    return bool(_NAMED_SECRET.search(_lower(text)) or _SERIAL_KEY.search(text)) or mask_secrets(text) != text
+
+
+def _lower(text: str) -> str:
+    """Return a text in lower case, also a Turkish one. With `re.IGNORECASE`, long alternations are much slower."""
+    return text.replace("\u0130", "i").lower()
 
 
 def asks_for_secret(message: str, *, gets_fact: bool) -> bool:

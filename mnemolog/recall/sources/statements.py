@@ -192,20 +192,21 @@ class StatementRanking:
         history = self._history
         places = {number: int(self._places[number]) for number in numbers if number not in self._shown}
         rows = await history.reader.read(history.add_questions(list(places.values())))
-        secrets = await history.find_secrets(list(places.values()))
+        parts = {place: cut_statement(row["content"]) for place in places.values() if (row := rows[place])}
+        secrets = await history.find_secrets([place for place, part in parts.items() if part])
 
         texts = self._table.text_number[self._places]
         for number, place in places.items():
             row = rows[place]
             if row is None or not self._is_left[number]:
                 self._is_left[number] = False
-            elif place in secrets or not (part := cut_statement(row["content"])):
+            elif place in secrets or not parts[place]:
                 self._is_left &= texts != texts[number]  # Each copy would cost another round of reading.
             elif (entries := history.logs.find_entries(self._table, place, row["content"])) is not None:
                 self._is_left &= ~entries[self._places]
                 self._is_left[number] = False
             else:
-                self._shown[number] = self._add_question(number, {**row, "content": part}, rows)
+                self._shown[number] = self._add_question(number, {**row, "content": parts[place]}, rows)
                 self._is_left[number] = bool(self._shown[number])
 
     def _add_question(self, number: int, statement: MessageRow, rows: Rows) -> list[MessageRow]:

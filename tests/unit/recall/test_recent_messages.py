@@ -91,7 +91,7 @@ def test_a_long_answer_keeps_its_last_sentence_whole(memory):
 
 def test_an_overview_has_no_password(memory):
     facts = ["I live in Porto.", "My order has the number 48213377."]
-    store(memory, "chat", [*facts, "My password is otter.", "mi contraseña es nutria"])
+    store(memory, "chat", [*facts, "My password is otter.", "ŞİFREM samur", "I bought HK4M-7TQ2-B9XD"])
     assert [item.text for item in memory.context("What do you know about me?").items] == facts
 
 
