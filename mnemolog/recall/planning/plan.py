@@ -51,6 +51,8 @@ class Plan(NamedTuple):
     sources: Collection[SourceName]
     uses_chance: bool
     """Whether a match is measured against unrelated texts. In a coding project, all is on one subject."""
+    must_beat_chat: bool
+    """Whether a match must be stronger than any in the running conversation, which the model still has."""
     drops_stray_secrets: bool
     forces_whole: bool
     """Whether the best message is shown whole, however weak its match and whoever has said it."""
@@ -75,6 +77,7 @@ def make_plan(question: MessageQuestion, table: MessageTable) -> Plan:
         _choose_gate(question, topic),
         _choose_sources(question, topic),
         uses_chance=not question.sparing,
+        must_beat_chat=question.sparing == "later",
         drops_stray_secrets=has_default_rules and kind in {Kind.SUBJECT, Kind.PERIOD},
         forces_whole=question.whole == "always",
         is_inherited=bool(question.turns),

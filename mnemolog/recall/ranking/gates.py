@@ -109,15 +109,15 @@ class _RelevanceGate:
 class _SparingGate:
     def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
         self._table = table
-        self._question = query.plan.question
+        self._plan = query.plan
         self._reasons = _find_reasons(table, query, cosines, query.chance)
-        self._repeats_query = table.find_copies(self._question.text)
-        self._in_view = table.find_recent(self._question)
+        self._repeats_query = table.find_copies(query.plan.question.text)
+        self._in_view = table.find_recent(query.plan.question)
 
     def admit(self, showable: Mask) -> Admission:
         table, reasons = self._table, self._reasons
         counted = showable & ~(self._repeats_query & table.asks)  # Asking again does not make a question routine.
-        standard = set_standard(table, self._question, reasons.strength, counted, self._in_view)
+        standard = set_standard(table, self._plan, reasons.strength, counted, self._in_view)
 
         allowed = standard.showable & ~self._repeats_query
         stands_out = allowed & reasons.find_sufficient(None) & (reasons.strength >= standard.bar)

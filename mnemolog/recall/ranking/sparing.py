@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.projections.messages.table import Mask, MessageTable
 from mnemolog.projections.words.scoring import Scores
 from mnemolog.projections.words.splitting import has_question
+from mnemolog.recall.planning.plan import Plan
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUTINE_CONVERSATIONS = 3
@@ -27,15 +27,13 @@ class Standard(NamedTuple):
     bar: float
 
 
-def set_standard(
-    table: MessageTable, question: MessageQuestion, strength: Scores, allowed: Mask, recent: Mask
-) -> Standard:
+def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mask, recent: Mask) -> Standard:
     """Return the relevance standard for a prompt. `recent` flags the messages of the running conversation."""
     bar = WEIGHTS.least_reason
-    if question.sparing == "later":
-        in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)
+    if plan.must_beat_chat:
+        in_view = recent & ~np.isin(table.number, plan.question.withdrawn_numbers)
         bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
-    if has_question(question.text):
+    if has_question(plan.question.text):
         # People repeat a fact when the agent has forgotten it, so repeats must not hide the fact from a question about
         # it.
         routine = _measure_routine(table, strength, allowed & ~table.is_repeat)
