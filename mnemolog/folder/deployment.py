@@ -164,7 +164,7 @@ class FolderDeployment:
 
     async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return whether the vector index's files may contain erased data."""
-        return [await unpurged.vectors(require_folder(self._settings).vectors)()]
+        return [await unpurged.make_vectors_check(require_folder(self._settings).vectors)()]
 
     async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
         """Return how far the views are behind the log. A folder has only one version of them."""

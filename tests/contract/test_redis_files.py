@@ -149,7 +149,7 @@ def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) 
         silent = RedisFiles(connect(server.url), lambda: 1, pause=0)
         assert [await files.step() for files in (held.files, another, silent)] == [False, False, False]
         assert await silent.find_oldest_drop() == 1
-        assert [(await unpurged.redis(files)()).amount for files in (another, silent)] == [1, 0]
+        assert [(await unpurged.make_redis_check(files)()).amount for files in (another, silent)] == [1, 0]
         await another.close()
         await silent.close()
 

@@ -36,7 +36,10 @@ _ADVISED: Mapping[str, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic. `settings` and `advised` are Kafka topic configuration, with durations in milliseconds."""
+    """A topic. `settings` and `advised` are Kafka topic configuration, with durations in milliseconds.
+
+    `key`, `partition`, `kept` and `written_by` are prose for the documentation.
+    """
 
     name: str
     key: str
@@ -68,19 +71,19 @@ _COMMAND_SETTINGS = _make_settings(
 TOPICS = (
     Topic(
         COMMANDS,
-        "slot",
-        "slot % N",
-        "deleted after 7 days",
-        "gateway, router, other workers, and publishers that sign or bypass the inbox",
-        _COMMAND_SETTINGS,
+        key="slot",
+        partition="slot % N",
+        kept="deleted after 7 days",
+        written_by="gateway, router, other workers, and publishers that sign or bypass the inbox",
+        settings=_COMMAND_SETTINGS,
     ),
     Topic(
         FACTS,
-        "stream@version, unique",
-        "the command's",
-        "compacted, for ever",
-        "sequencer",
-        _make_settings(
+        key="stream@version, unique",
+        partition="the command's",
+        kept="compacted, for ever",
+        written_by="sequencer",
+        settings=_make_settings(
             cleanup_policy="compact",
             max_compaction_lag_ms=6 * _HOUR_MS,
             min_compaction_lag_ms=_HOUR_MS,
@@ -90,35 +93,37 @@ TOPICS = (
     ),
     Topic(
         OUTCOMES,
-        "command id",
-        "the command's",
-        "deleted after 1 day",
-        "sequencer",
-        _make_settings(cleanup_policy="delete", retention_ms=_DAY_MS),
+        key="command id",
+        partition="the command's",
+        kept="deleted after 1 day",
+        written_by="sequencer",
+        settings=_make_settings(cleanup_policy="delete", retention_ms=_DAY_MS),
     ),
     Topic(
         USAGE,
-        "a rolling record per scope",
-        "slot % N",
-        "compacted",
-        "gateway, retention",
-        _make_settings(cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR_MS, delete_retention_ms=48 * _HOUR_MS),
+        key="a rolling record per scope",
+        partition="slot % N",
+        kept="compacted",
+        written_by="gateway, retention",
+        settings=_make_settings(
+            cleanup_policy="compact", max_compaction_lag_ms=6 * _HOUR_MS, delete_retention_ms=48 * _HOUR_MS
+        ),
     ),
     Topic(
         DEAD_LETTERS,
-        "topic@partition@offset",
-        "any",
-        "deleted after 30 days",
-        "router, sequencer",
-        _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY_MS),
+        key="topic@partition@offset",
+        partition="any",
+        kept="deleted after 30 days",
+        written_by="router, sequencer",
+        settings=_make_settings(cleanup_policy="delete", retention_ms=30 * _DAY_MS),
     ),
     Topic(
         INBOX,
-        "the user; only events with one key keep their order",
-        "by key",
-        "deleted after 7 days",
-        "agents",
-        _COMMAND_SETTINGS,
+        key="the user; only events with one key keep their order",
+        partition="by key",
+        kept="deleted after 7 days",
+        written_by="agents",
+        settings=_COMMAND_SETTINGS,
         optional=True,
     ),
 )

@@ -40,7 +40,7 @@ class DeploymentSweeps:
                 secrets.token_bytes,
                 usage=usage,
                 rate=float(settings.retention_rate),
-                reported=on_swept,
+                on_swept=on_swept,
             )
             report = await worker.sweep(as_of, tenant)
         return report.done, report.refused

@@ -1,6 +1,14 @@
 """Decide how much of a model's claim about a sentence counts: the line that it names, and the sentence's kind.
 
-The model is asked further questions only if its claim differs from what the checks by words have found.
+With each sentence that it extracts from a piece of a conversation, the model *claims* a source line and a kind:
+
+    fact         "The user runs."
+    wish         "The user does not want to be called sir."   It is pinned, and so gets into every prompt.
+    retraction   "The user asks to forget their salary."
+
+The *checks by words* (`extraction.citing`, `extraction.guards`) have already compared the sentence with the transcript,
+and have set its `cites` and `dropped`. A claim overrules them only if the model passes the test questions in
+`Controls`. These cost tokens, so they are asked only if the claim would change the result.
 """
 
 from __future__ import annotations
@@ -39,12 +47,9 @@ class ClaimChecker:
             return sentence
 
         row = piece.get_row(claim.number)
-        # A wish or a retraction counts only if the model confirms it from the words that the user has typed.
         may_be_wish = claim.kind == "wish" and self.pins and not is_imported(row)
         if may_be_wish or claim.kind == "retraction":
-            typed = extract_typed(extract_speech(row), sentence.text)
-            may_confirm = typed and await self.controls.may_pin(self.meter)
-            if may_confirm and await ask_about_request(self.reader, typed, sentence.text, self.meter):
+            if await self._is_confirmed(sentence.text, extract_speech(row)):
                 return ExtractedSentence(sentence.text, [claim.number], kind=claim.kind)
             return sentence  # It may be pasted, so the checks by words decide.
 
@@ -53,6 +58,13 @@ class ClaimChecker:
         if is_disputed and await self.controls.is_trusted(self.meter):
             return ExtractedSentence(sentence.text, sorted({*sentence.cites, claim.number}))
         return sentence
+
+    async def _is_confirmed(self, sentence: str, speech: str) -> bool:
+        """Tell whether the model confirms a wish or a retraction from the words that the user has typed."""
+        typed = extract_typed(speech, sentence)
+        if not typed or not await self.controls.may_pin(self.meter):
+            return False
+        return bool(await ask_about_request(self.reader, typed, sentence, self.meter))
 
 
 async def limit_wishes(

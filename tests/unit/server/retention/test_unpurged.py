@@ -54,7 +54,7 @@ def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
     async def nothing() -> NotPurged:
         return NotPurged("hidden", 0, None)
 
-    asyncio.run(unpurged.show(metrics, [waits, nothing], lambda: 10 * SECOND))
+    asyncio.run(unpurged.update_metrics(metrics, [waits, nothing], lambda: 10 * SECOND))
     page = generate_latest(metrics.registry).decode()
     assert 'mnemolog_erased_not_gone{place="redis files"} 1.0' in page
     assert 'mnemolog_erased_not_gone_seconds{place="redis files"} 7.0' in page
@@ -63,7 +63,7 @@ def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
 
 def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
     """Since the file beside it was made."""
-    asked = unpurged.vectors(tmp_path)
+    asked = unpurged.make_vectors_check(tmp_path)
     assert told(asked) == NotPurged("vectors", 0, None)
     (tmp_path / "shard").mkdir()
     (tmp_path / "shard" / "soiled").touch()
@@ -98,5 +98,5 @@ def test_marks_are_counted_while_the_engine_removes_a_folder(tmp_path, monkeypat
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "scandir", remove_first)
-        assert told(unpurged.vectors(tmp_path)).amount == 1
+        assert told(unpurged.make_vectors_check(tmp_path)).amount == 1
     assert not wal.exists()
