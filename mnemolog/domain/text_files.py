@@ -84,7 +84,7 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
         try:
             text = pending_return + decoder.decode(block or b"", final=block is None)
         except UnicodeError:
-            message = f"the file looks like {name.upper()}, but cannot be decoded as {name.upper()}"
+            message = f"the file looks like {name.upper()}, but contains invalid bytes"
             raise Malformed(message) from None
 
         # A carriage return at the end of a block is held back, as its line feed may begin the next block.

@@ -97,7 +97,7 @@ class IssuerProvider:
 def _report_unavailable(error: Exception) -> Unavailable:
     """Log why nobody can sign in at the issuer, and return the error to raise."""
     _log.warning(
-        "sign-in at the issuer is unavailable: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can reach it", error
+        "OIDC sign-in is unavailable: %s; check MNEMOLOG_OIDC_ISSUER, and that this server can reach it", error
     )
     return Unavailable()
 

@@ -300,7 +300,7 @@ class Indexer:
         projected = await self._store.read_checkpoint(self._partition)
         if projected and not await matches_log(self._log, self._partition, projected):
             # A memory without a row would count as deleted, and get no vector.
-            message = "the views were built from another log; the index waits until a projector has rebuilt them"
+            message = "the views were built from a different log; indexing is paused until a projector rebuilds them"
             raise Unavailable(message)
 
         self._stored = self._reached = stored

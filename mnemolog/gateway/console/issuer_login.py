@@ -190,15 +190,14 @@ class IssuerLogin:
         principal = oidc.read_principal(issuer, claims)
         if isinstance(principal, oidc.Invalid):
             _log.warning(
-                "a user signed in at the issuer, but cannot be authorized with the %s: %s; "
-                "see docs/operate/identity.md",
+                "a user signed in through OIDC, but cannot be authorized with the %s: %s; see docs/operate/identity.md",
                 claims_source,
                 principal.why,
             )
             raise Problem(Failure.UNAUTHENTICATED, _MISSING_CLAIMS)
         if oidc.claim(claims, issuer.roles) is None:
             _log.info(
-                "a user signed in at the issuer without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
+                "a user signed in through OIDC without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
                 issuer.roles,
                 claims_source,
             )
@@ -229,7 +228,7 @@ def _encode_base64(raw: bytes) -> str:
 def _refuse_answer(reason: str) -> ServiceError:
     """Log why the issuer's response is rejected, and return the error to raise."""
     _log.warning(
-        "a user could not sign in at the issuer: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
+        "a user could not sign in through OIDC: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
     )
     return Problem(Failure.UNAUTHENTICATED, _INVALID_ANSWER)
 

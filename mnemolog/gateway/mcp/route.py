@@ -98,10 +98,7 @@ def _check_origin(call: Call) -> None:
     allowed = {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}
     # Without authentication the origin is the only guard, so `*` does not count then.
     if origin and origin not in allowed and ("*" not in allowed or call.gateway.settings.no_auth):
-        detail = (
-            "this Origin is neither the server's own, nor in MNEMOLOG_CORS or MNEMOLOG_MCP_ORIGINS; to allow it, add"
-            " it to MNEMOLOG_MCP_ORIGINS"
-        )
+        detail = "requests from this Origin are not allowed; add it to MNEMOLOG_MCP_ORIGINS, or check MNEMOLOG_CORS"
         raise Problem(Failure.FORBIDDEN, detail)
 
 

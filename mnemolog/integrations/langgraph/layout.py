@@ -27,7 +27,10 @@ class Layout:
         single_pattern = tuple(label for label in user_from if isinstance(label, str))
         self._patterns = [single_pattern] if single_pattern else [tuple(pattern) for pattern in user_from]
         if any(pattern.count(_USER) != 1 for pattern in self._patterns):
-            message = 'user_from must be a namespace with one label "{user}", such as ("memories", "{user}"), or a list'
+            message = (
+                'user_from must be a namespace that contains "{user}" exactly once, such as ("memories", "{user}"), '
+                "or a list of such namespaces"
+            )
             raise Invalid(message)
 
     def find_person(self, namespace: Namespace) -> str | None:

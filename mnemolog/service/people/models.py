@@ -14,7 +14,8 @@ Similar = Annotated[
     list[str], Field(description="other users whose names contain this name as a whole word; they are not included")
 ]
 Compared = Annotated[
-    bool, Field(description="whether every user's name was checked for `similar`; a preview checks them all")
+    bool,
+    Field(description="false if `similar` may be incomplete because there are too many users; a preview lists all"),
 ]
 
 

@@ -76,7 +76,7 @@ def test_guarantee_6_derived_state_of_another_log_is_rebuilt(make_log, kept):
 
     assert asyncio.run(SequencerLoop(new.log, lambda: old.snapshots[0], Rules()).start()) == len(new.facts())
     indexer = Indexer(new.log, old.store, vectors, EMBEDDER)
-    with pytest.raises(Unavailable, match="waits until a projector has rebuilt"):
+    with pytest.raises(Unavailable, match="paused until a projector rebuilds"):
         catch_up(indexer)
     catch_up(Projector(new.log, old.store))
     assert old.store.all_rows == new.store.all_rows
