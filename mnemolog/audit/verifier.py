@@ -445,7 +445,9 @@ def _check_against_heads(receipt: Mapping[str, Any], links: Sequence[bytes], hea
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line; return the exit code."""
-    parser = argparse.ArgumentParser(prog="mnemolog-verify", description="Check exports, heads and receipts, offline.")
+    parser = argparse.ArgumentParser(
+        prog="mnemolog-verify", description="Check exports, signed heads (the log's root hashes) and receipts, offline."
+    )
     verbs = parser.add_subparsers(required=True, dest="verb", metavar="COMMAND")
     for verb, description in (
         ("export", "an export's folder"),
@@ -462,7 +464,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
             help="the auditor's public key, in hex",
         )
         if verb != "heads":
-            command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
+            command.add_argument(
+                "--heads",
+                type=Path,
+                metavar="FOLDER",
+                help="a folder of signed heads, as written by `mnemolog audit sign`",
+            )
         if verb == "receipt":
             command.add_argument(
                 "--strict", action="store_true", help="also exit with status 1 if a store was not searched"

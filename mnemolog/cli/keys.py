@@ -78,14 +78,20 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
 def add_keys(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog keys`."""
     group = add_verbs(parser)
-    create = add_subcommand(group, "create", "create a signing key, and print it once with its first grant")
+    create = add_subcommand(
+        group, "create", "create a signing key, and print it once with its first grant (a short-lived certificate)"
+    )
     add_tenant_option(create, "the tenant whose commands the key signs")
     create.add_argument("--actor", required=True, help="the actor that the key signs for, such as agent/planner")
     create.add_argument("--id", help="the key's id (default: a random one)")
-    create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")
+    create.add_argument(
+        "--url", help="the server where a Publisher renews the key's certificate (grant); written into the key file"
+    )
     secret_file.add_out_option(create)
     add_epilog(create, _CREATE_EPILOG)
-    revoke = add_subcommand(group, "revoke", "revoke a key; it stays usable until its current grant expires")
+    revoke = add_subcommand(
+        group, "revoke", "revoke a key; it stays usable until its current certificate (grant) expires"
+    )
     revoke.add_argument("id", help="the key's id")
     revoke.add_argument("--tenant", help="the key's tenant, if the id exists in several tenants")
     listing = add_subcommand(group, "list", "list the valid keys")
@@ -94,13 +100,13 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
         add_runtime_option(command, "where the keys are stored")
         add_json_option(command)
         command.set_defaults(run=run_verb, kind="keys", verb=verb)
-    renewal = add_subcommand(group, "renew", "renew a key's grant over HTTP, and save it in the key file")
+    renewal = add_subcommand(group, "renew", "renew a key's certificate (grant) over HTTP, and save it in the key file")
     renewal.add_argument("file", type=Path, metavar="FILE", help="the key file from `keys create --json`")
     renewal.add_argument("--url", help="the server's URL (default: the URL in the key file)")
     add_common_options(renewal)
     renewal.set_defaults(run=renew)
     authority = add_subcommand(
-        group, "authority", "create the key that signs grants; it is printed once and not stored"
+        group, "authority", "create the key that certifies signing keys; it is printed once and not stored"
     )
     add_json_option(authority)
     secret_file.add_out_option(authority)

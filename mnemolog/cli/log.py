@@ -134,12 +134,12 @@ def _record_to_json(record: FactRecord) -> dict[str, Any]:
 def add_log(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog log`."""
     group = add_verbs(parser)
-    show = add_subcommand(group, "show", "print the newest facts, or those about one item")
-    show.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or id")
+    show = add_subcommand(group, "show", "print the newest log records, or those about one item")
+    show.add_argument("stream", nargs="?", metavar="STREAM", help="the id of an item, or its name in the log")
     show.add_argument(
-        "--last", type=parse_count, default=20, metavar="N", help="number of recent facts to show (default 20)"
+        "--last", type=parse_count, default=20, metavar="N", help="number of recent log records to show (default 20)"
     )
-    show.add_argument("--follow", action="store_true", help="keep printing new facts")
+    show.add_argument("--follow", action="store_true", help="keep printing new log records")
     add_common_options(show)
     add_json_option(show)
     show.set_defaults(run=_run_log)

@@ -29,7 +29,9 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
     if not usage.records:
         sys.stderr.write("no matching reads are recorded\n")
         if settings.runtime == "embedded":
-            sys.stderr.write("(a program that opens the folder itself records its reads only with MNEMOLOG_USAGE)\n")
+            sys.stderr.write(
+                "(a program that opens the folder itself records its reads only if MNEMOLOG_USAGE is set)\n"
+            )
         return 1
     return 0
 

@@ -27,7 +27,9 @@ class ImportRequest(RequestModel):
     export: PersonExport
     agent: Identifier | None = Field(default=None, description="the agent to import all memories and messages into")
     dry_run: bool = Field(default=False, description="count what would be imported, without storing it")
-    taken_back: list[Id] = Field(default=[], description="the value returned for the previous part of this import")
+    taken_back: list[Id] = Field(
+        default=[], description="the value of this field in the response to the previous part of this import"
+    )
 
 
 class Imported(ResultModel):
