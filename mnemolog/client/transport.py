@@ -21,11 +21,11 @@ from mnemolog.client.errors import Invalid
 from mnemolog.client.requests import ClientRequest, HttpAnswer, RandomKey
 from mnemolog.domain.values.errors import FolderInUse
 
-_TENANT = re.compile(r"[^/\s][^/]*(/[^/]+)?")
+_TENANT = re.compile(r"[^/\s][^/]*(/[^/]+)?")  # `acme` or `provider/subscriber`
 _MAX_TENANT_CHARACTERS = 256
 _log = logging.getLogger("mnemolog")
 _TEMPORARY = ":memory:"
-_HOST = re.compile(r"[\w.-]+:[0-9]+")
+_HOST = re.compile(r"[\w.-]+:[0-9]+")  # `localhost:8080`: an address without its scheme, and not a folder
 Token = str | Callable[[], str]
 """A token, or a function that returns the one that is valid now."""
 Verify = ssl.SSLContext | str | os.PathLike[str]
@@ -135,12 +135,14 @@ def _reject_folder_options(options: FolderOptions) -> None:
 class _UnansweredWrites:
     """The idempotency keys of writes that a suspended holder has not answered, and may still store.
 
+    The holder is the process that has the folder open.
+
     A program that retries such a write gets the same key, so that the write is stored once. After any other write, an
     equal call no longer counts as a retry.
     """
 
     def __init__(self) -> None:
-        self._keys: dict[tuple[str, int], str] = {}
+        self._keys: dict[tuple[str, int], str] = {}  # by the operation and the hash of its arguments
 
     @contextmanager
     def choose_key(self, request: ClientRequest[Any], arguments: bytes) -> Iterator[str]:
@@ -169,6 +171,7 @@ class FolderTransport:
         ):
             message = f"a tenant must be a name, or provider/subscriber, of at most {_MAX_TENANT_CHARACTERS} characters"
             raise Invalid(message)
+
         from mnemolog.settings.settings import BadConfiguration
 
         try:
@@ -184,6 +187,7 @@ class FolderTransport:
                 f'opening a data folder requires {error.name}: pip install ".[embedded]" in a checkout of mnemolog'
             )
             raise Invalid(message) from error
+
         self._unanswered = _UnansweredWrites()
         self._finalizer = weakref.finalize(self, self._lease.abandon)
         self._finalizer.atexit = False  # the folder itself is closed when the program ends

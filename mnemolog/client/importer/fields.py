@@ -41,8 +41,9 @@ _NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call"
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 SPEAKER_CHARACTERS = 40
-_HASH_DIGITS = 12
+_HASH_DIGITS = 12  # Stored keys have these hashes, so a change would make the next import add its items again.
 _REASONING = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
+"""Reasoning that begins an answer: `<think>…</think>`, `<thinking>…</thinking>` or `:::thinking … :::`."""
 
 
 @dataclass(frozen=True, slots=True)

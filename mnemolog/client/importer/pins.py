@@ -12,6 +12,7 @@ from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME
 _WORD = re.compile(r"[\u3040-\u30ff\u4e00-\u9fff]|[^\W\u3040-\u30ff\u4e00-\u9fff]+")
 """A word, or one character of Chinese or Japanese, which have no spaces."""
 _LEAST_SHARE = 0.6
+"""How much of a rule's or a line's words a new rule must have to count as its rewording."""
 
 
 class Rule(NamedTuple):
@@ -26,7 +27,7 @@ class Rule(NamedTuple):
 
 
 def parse_rule(key: str, origin: str, text: str) -> Rule:
-    """Return a memory with its words."""
+    """Split a memory such as "Travel / Hotels: Book early." into its headings, lines and words."""
     headings, _, body = PART_NAME.sub("", text).partition(": ")
     words = _find_words(f"{headings} {body}")
     body_words = words - _find_words(headings)
@@ -54,11 +55,13 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
 
 
 def _share_section(rule: Rule, other: Rule) -> bool:
+    """Tell whether `rule` is under the headings of `other`, or deeper. A table's row never is."""
     is_row = any(ONE_ROW in line for line in rule.lines)
     return not is_row and f"{rule.headings} / ".startswith(f"{other.headings} / ")
 
 
 def _rate_line(line: str, words: frozenset[str], rule: Rule) -> tuple[bool, int]:
+    """Rank a rule as the new home of a line: by having the very line, and then by the shared words."""
     return line in rule.lines, len(words & rule.words)
 
 

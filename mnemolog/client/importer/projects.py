@@ -23,8 +23,9 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")
+"""`-home-ann-shop` for `/home/ann/shop`, or `C--shop` on Windows."""
 _MEMORY_FOLDER = "memory"
-_FIRST_LINES = 50
+_FIRST_LINES = 50  # how far a transcript is searched for its working folder
 
 
 def find_transcript_project(rows: Iterable[Fields]) -> Project | None:
@@ -58,6 +59,11 @@ class ClaudeFolders:
         return self._projects[folder]
 
     def _identify(self, folder: Path) -> Project:
+        """Return the project of one of Claude Code's folders. Its name is ambiguous, since a dash may be any sign.
+
+        The first of these counts: a transcript's working folder that gives this name, the only folder on disk that
+        gives it, any transcript's working folder, and a guess from the name itself.
+        """
         transcripts = self._transcripts[folder] or map(describe_file, filter(Path.is_file, folder.glob("*.jsonl")))
         working_folders = list(dict.fromkeys(filter(None, map(_read_working_folder, transcripts))))
 
@@ -81,6 +87,7 @@ def _describe_project(folder: str) -> Project:
 
 
 def _find_working_folder(rows: Iterable[Fields]) -> str:
+    """Return the first `cwd` in a transcript's lines, or "". Codex has it under `payload`."""
     return next(filter(None, (find_name(as_dict(row.get("payload")) or row, "cwd") for row in rows)), "")
 
 
@@ -110,6 +117,7 @@ def _find_claude_folder(file: ExportFile) -> Path | None:
 
 
 def _flatten(path: str) -> str:
+    """Return the name of Claude Code's folder for a project's path."""
     return re.sub("[^A-Za-z0-9]", "-", path)
 
 

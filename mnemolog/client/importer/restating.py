@@ -1,6 +1,9 @@
 """Find the units that say what a stored memory says, in another form: other emphasis, a renamed file, a newer reader.
 
 What somebody has decided about the memory, by a pin, a correction or its retirement, also holds for its new forms.
+
+A *unit* is a part of a page that becomes one memory, and its *key* is the hash of its text. A page's *origin* is the
+digest of its path. A memory without the metadata `FORM` was stored by a release up to 0.6.0.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from mnemolog.client.models import Entry
 from mnemolog.domain.page_subjects import name_subject
 
 _WORD = re.compile(r"[^\W_]+")
-_WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")
+_WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")  # a word, or any sign but Markdown's for emphasis and code
 _TAG = re.compile(r"</?[A-Za-z][^<>]*+>")
 _ADDED = re.compile(
     r"^[ \t>\[]*+\d++[.)] |(?<=\])\([^()\s]*+\)|\((?:https?:|mailto:|incomplete: part )[^()]*+\)|^…\w*+", re.MULTILINE

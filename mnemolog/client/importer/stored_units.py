@@ -16,10 +16,12 @@ FOLDER_LABEL = "folder_label"
 """Metadata of a unit: the folder with which it begins. A page keeps it if it is later imported alone."""
 FORM = "form"
 """Metadata of a unit: how its page was divided. Releases up to 0.6.0 did not store it."""
+# The values of `FORM`: as release 0.7.0 divided a page, and as a new page is divided now.
 BY_PARAGRAPH = 2
 BY_SECTION = 3
 _KEY_PREFIX = "notes/"
 _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", ORIGIN, FOLDERS, FORM)}
+"""The metadata keys that `_recover_origin` restores, by their names in a memory's history."""
 
 
 class StoredUnits:

@@ -2,6 +2,9 @@
 
 A table that an earlier release has imported keeps its form, also for its new rows and after it has moved. Its other
 columns were not shared then, and may not be meant for everybody. Only `new_form` shares them.
+
+A memory's metadata shows its form: `SUBJECT` means "with_subject", `TABLE` alone means "with_question", and neither
+suggests "personal". `TABLE` has the digest of the path of the row's file.
 """
 
 from __future__ import annotations

@@ -23,7 +23,9 @@ _ANSWER_FIELDS = ("answer", "answers")
 TEXT_COLUMNS = (*_MEMORY_FIELDS, *TEXT_FIELDS, *_ANSWER_FIELDS)
 """A user's memory is known by its text, so this order must stay."""
 _SHARED_TEXT_COLUMNS = ("memory", "fact", *_ANSWER_FIELDS, *TEXT_FIELDS, "note")
+"""The columns that may have a shared row's text, best first."""
 _PARSED_COLUMNS = frozenset((*USER_FIELDS, *MORE_USER_FIELDS, *EXPIRY_FIELDS, "agent", "agent_id", "metadata"))
+"""These become a memory's owner, expiry or metadata, and so are no part of a subject."""
 _BOOKKEEPING_COLUMN = re.compile(
     r"(?:question_|faq_|row_|uu)?id|#|n[or]\.?|row|index|hash|timestamp|ts|unnamed:_0"
     r"|(?:last_|date_)?(?:created?|updated?|edited|modified)(?:_(?:at|on|by|time|date))?"

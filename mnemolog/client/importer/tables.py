@@ -14,10 +14,10 @@ from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, parse_memory
 from mnemolog.domain.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
-_SAMPLE_LINES = 500
+_SAMPLE_LINES = 500  # how many are read to tell whether the column `author` has roles
 _LEAST_ROLE_SHARE = 1 / 3
 """In a chat, at least the assistant is named by its role. Among the authors of articles, a Claude is rare."""
-_TITLE_LINES = 20
+_TITLE_LINES = 20  # The header must be within so many lines.
 _MAX_CELL_CHARACTERS = 16 << 20
 
 

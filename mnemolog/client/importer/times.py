@@ -10,14 +10,18 @@ from mnemolog.domain.values.errors import Malformed
 
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
 _DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
+"""`4.5.2026` or `05/04/26`. The groups are the first number, the separator and the second number."""
 _YEAR_FIRST = re.compile(
     r"(?<![\d:./-])(?P<year>\d{4}) ?(?:(?P<sign>[./-])|[年년]) ?(?P<month>\d\d?) ?(?(sign)(?P=sign)|[月월]) ?"
     r"(?P<day>\d\d?)(?![\d:])(?:\.| ?[日일])?"
 )
+"""`2026/5/4`, `2026. 5. 4.`, `2026年5月4日` or `2026년 5월 4일`."""
 _OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
 """Text to strip: dateutil reverses the sign of GMT+2, as POSIX does, and cannot parse a zone's long name."""
 _ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
+"""Hours from UTC. A name that neither this table nor dateutil knows is an error, unless it comes with an offset."""
 _SHEET_DAYS = range(20_000, 80_000)
+"""A spreadsheet stores a date as the days since `_SHEET_EPOCH`. These are the years 1954 to 2119."""
 _SHEET_EPOCH = datetime(1899, 12, 30, tzinfo=UTC)
 _LATEST_SECOND = 1e11
 _MONTHS = 12
@@ -31,6 +35,7 @@ def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
     """
     try:
         match value:
+            # The wrappers of MongoDB's and Firestore's exports.
             case {"$date": inner} | {"$numberLong": inner} | {"seconds": inner} | {"_seconds": inner}:
                 return parse_time(inner, day_first=day_first)
             case int() | float() if value > 1:
@@ -83,6 +88,10 @@ def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
 
 
 def _is_day_first(date_match: re.Match[str], *, given: bool | None) -> bool:
+    """Tell whether a date begins with its day. Raises Malformed for one such as 05/04/2026, unless that is `given`.
+
+    A date with dots is never ambiguous: 4.5.2026 is in May.
+    """
     if given is not None:
         return given
     first = int(date_match[1])
@@ -94,6 +103,7 @@ def _is_day_first(date_match: re.Match[str], *, given: bool | None) -> bool:
 
 
 def _find_offset(zone: str | None, offset: int | None) -> int:
+    """Return a zone's offset in seconds, as dateutil's `tzinfos` callback. Raises ValueError for an unknown zone."""
     if offset is None and zone and zone not in _ZONES:
         raise ValueError(zone)
     return offset if offset is not None else _ZONES.get(zone or "", 0) * 3_600

@@ -1,4 +1,8 @@
-"""Run the tool calls of one reply, and store the outcome of each: a result, or a note that it waits or is skipped."""
+"""Run the tool calls of one reply, and store the outcome of each: a result, or a note that it waits or is skipped.
+
+A *listed* tool is one that the program has passed in a list, and not in a dict. Only these run in a thread, and outlast
+a cancellation. A *look-up* is a call of mnemolog's own search tool.
+"""
 
 from __future__ import annotations
 

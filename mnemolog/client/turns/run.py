@@ -2,6 +2,9 @@
 
 Each reply says what its attempt has seen, and the server lets one attempt go on. A method that stores something returns
 what its turn returns: the message for a `Turn`, and an awaitable of it for an `AsyncTurn`.
+
+An *attempt* is one such call; a retry or a double click makes another. A *note* is a hidden message that records an
+event of the tool calls. A *move* lets an attempt run tools: a reply with calls, or the note "start".
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Parse a page into the blocks that its reader sees, each with the labels of the containers around it."""
+"""Parse a page into the blocks that its reader sees, each with the labels of the containers around it.
+
+A *container* is a tab, an admonition or the like, and its *label* is the title that it shows. `containers.py` first
+replaces their tags with *label lines*, which a rule here turns into tokens of markdown-it.
+"""
 
 from __future__ import annotations
 
@@ -35,8 +39,9 @@ _TIGHT_HEADING = re.compile(r"(#{1,6})([^\W\d_].*[^.\n])")
 _REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
 """`[the form]`, whose address may be defined elsewhere on the page."""
 _HTML_LINK = re.compile(r'<a [^<>]{0,500}href="((?:https?|mailto):[^"<>]*)"[^<>]*>([^<>]*)')
+"""`<a href="https://example.org">the form`. The groups are the address and the text."""
 _HTML_TAG = re.compile(r"<!--.*?(?:-->|$)|</?[a-z][^<>]*>", re.DOTALL | re.IGNORECASE)
-_LINE_NUMBER = re.compile(rf"(?<={LABEL_SIGN})\d++{NUMBER_SIGN}")
+_LINE_NUMBER = re.compile(rf"(?<={LABEL_SIGN})\d++{NUMBER_SIGN}")  # the number that begins a label line
 _HEADING_CHARACTERS = 80
 
 
@@ -152,7 +157,7 @@ def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
 def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[Container, ...]) -> Iterator[Block]:
     """Yield the blocks within containers. The label of an empty container is a paragraph."""
     labels, containers = outer_labels, outer
-    unused_label = ""
+    unused_label = ""  # the label of a container that has just opened, until a block follows in it
     for node in nodes:
         if node.type != "labels":
             unused_label = ""

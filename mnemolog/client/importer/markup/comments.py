@@ -8,8 +8,11 @@ from collections.abc import Collection
 from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 
 _HIDDEN_ELEMENT = (
+    # The tag's name, unless it is a void element.
     r"<(?!(?:img|input|br|hr|link|meta|source|embed|col)\b)(?P<tag>[a-z][a-z\d]*+)(?=\s)"
+    # Other attributes. A quoted value is skipped whole, so that `title="a hidden fee"` does not count.
     r"""(?>(?:[^<>"']|"[^<>"]*+"|'[^<>']*+'){0,300}?\s"""
+    # The attribute or the style that hides it, and the rest of a tag that does not close itself.
     r"""(?:hidden(?=[\s>]|=["'{]?(?:hidden|true)|=""|='')"""
     r"""|style=["'{][^<>=?]{0,300}?(?<![\w-])(?:display: ?["']?none|visibility: ?["']?hidden)))[^<>]*+(?<!/)>"""
 )
@@ -17,19 +20,22 @@ _HIDDEN_ELEMENT = (
 _DELIMITERS = {
     "html": (r"<!(?=--)", r"--!?>"),  # <!-- text -->
     "hugo": (r"\{\{-? ?/\*", r"\*/ ?-?\}\}"),  # {{/* text */}}
+    # Hugo's {{< comment >}} text {{< /comment >}}
     "shortcode": (r"\{\{[<%] *+comment *+[>%]\}\}", r"\{\{[<%] *+/ ?comment *+[>%]\}\}"),
     "mdx": (r"\{\s*+/\*", r"\*/\s*+\}"),  # {/* text */}
-    "obsidian": (r"%%", r"%%"),
-    "liquid": (r"\{%-?\s*+comment\b", r"\{%-?\s*+(?:end|/)comment\s*+-?%\}"),
+    "obsidian": (r"%%", r"%%"),  # %% text %%
+    "liquid": (r"\{%-?\s*+comment\b", r"\{%-?\s*+(?:end|/)comment\s*+-?%\}"),  # {% comment %} text {% endcomment %}
     "liquid_inline": (r"\{%-?\s*+#", r"%\}"),  # {% # text %}
     "jinja": (r"\{#-?\s", r"#\}"),  # {# text #}
     "link": (r"^\[(?://|comment)\]: (?:#|<>) ", r"(?m)$"),  # [//]: # (text)
     "script": (r"^ *+<(?:script|style)[ >]", r"</(?:script|style)>"),
     "element": (_HIDDEN_ELEMENT, r"<(/?)([a-z][a-z\d]*+)[^<>]*+(?<!/)>"),
 }
+"""The opening and closing pattern of each kind. For "element", the second matches any tag, so that nesting counts."""
 _OPENING = re.compile("|".join(f"(?P<{kind}>{pair[0]})" for kind, pair in _DELIMITERS.items()), re.MULTILINE)
 _CLOSINGS = {kind: re.compile(pair[1]) for kind, pair in _DELIMITERS.items()}
 _GAP = "\0"
+"""Stands in a removed comment's place, until `_close_gaps` has tidied the spaces around it."""
 _GAPS = re.compile(r"(?<! ) *+\0[\0 ]*+")
 _LITERAL_PERCENTS = (re.compile(r"(?<=\d)%%(?!\w)"), re.compile(r"(?<!\S)%%\w"))
 """As in `50%% to 60%%` of a format string, and `%%time or %%bash` of a notebook."""
@@ -41,13 +47,14 @@ class VisibleText:
     def __init__(self, page: str, code_lines: Collection[int] = ()) -> None:
         self.comments: list[str] = []
         self.is_cut = False
-        self._unclosed: set[str] = set()
+        self._unclosed: set[str] = set()  # the kinds for which the rest of the page has no closing delimiter
 
         lines = rewrite_prose(page.replace(_GAP, ""), _OPENING, self._remove, code_lines).split("\n")
         # An empty line in a comment's place would divide its paragraph or table.
         self.text = "\n".join(_close_gaps(line) for line in lines if _GAP not in line or line.strip(f"{_GAP} \t>"))
 
     def _remove(self, opening: re.Match[str]) -> Edit | None:
+        """Return the edit that removes the comment at an opening delimiter, or None if that is ordinary text."""
         text, kind = opening.string, str(opening.lastgroup)
         closing = None if kind in self._unclosed else _find_closing(opening, kind)
         starts = [delimiter.start() for delimiter in (opening, closing) if delimiter]
@@ -56,6 +63,7 @@ class VisibleText:
 
         if closing is None:
             self._unclosed.add(kind)
+            # An unclosed comment hides the rest of the page only if it begins a line.
             if opening.start() and text[opening.start() - 1] != "\n":
                 return None
             self.is_cut = True
@@ -74,13 +82,14 @@ def _find_closing(opening: re.Match[str], kind: str) -> re.Match[str] | None:
     depth = 1
     for tag in candidates:
         if tag[2] == opening["tag"]:
-            depth += -1 if tag[1] else 1
+            depth += -1 if tag[1] else 1  # Group 1 is the slash of an end tag, and group 2 the name.
         if depth == 0:
             return tag
     return None
 
 
 def _close_gaps(line: str) -> str:
+    """Replace each run of gaps and spaces with one space, or with nothing if it has no space. Keep the indentation."""
     if _GAP not in line:
         return line
     indent = line[: len(line) - len(line.lstrip())]

@@ -3,6 +3,8 @@
 Where a container opens or closes, a *label line* lists the labels that hold from there on, each after a `LABEL_SIGN`.
 It begins with its own number, by which the parser looks up the containers that are open there.
 All syntaxes share one stack, because pages nest them in each other, and across Markdown's blocks.
+
+For example, if `<Tab label="UK">` is a page's first tag, it becomes the line `LABEL_SIGN + "0" + NUMBER_SIGN + "UK"`.
 """
 
 from __future__ import annotations
@@ -16,12 +18,13 @@ from mnemolog.client.importer.markup import tags
 from mnemolog.client.importer.markup.numbering import number_title
 from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 
+# Control characters. They are removed from a page first, so that no page can forge a label line.
 LABEL_SIGN = "\x02"
 NUMBER_SIGN = "\x03"
 LABEL_CHARACTERS = 300
-_MAX_DEPTH = 20
-_MAX_FAILURES = 20
-_MARGIN_CHARACTERS = 80
+_MAX_DEPTH = 20  # Beyond this nesting, the outermost containers are forgotten.
+_MAX_FAILURES = 20  # After so many tags or expressions without an end, no further end is searched for.
+_MARGIN_CHARACTERS = 80  # how far `_find_margin` looks back
 _MARKUP = re.compile(
     r"""
       (?P<script>^import\ (?:[\w*, ]*+(?:\{[^{}]*+\}\ from\ )?)(?:(?<=from\ )|(?<=import\ ))['"][^'"\n]++['"];?$)
@@ -36,6 +39,11 @@ _MARKUP = re.compile(
     """,
     re.MULTILINE | re.VERBOSE,
 )
+"""The start of each kind of markup. The group's name selects the handler in `_Rewriter.edit`.
+
+"script" is `import Tabs from './tabs'`, "export" is `export const a =`, "element" is `<Tab` or `</div`, "expression" is
+the brace that opens MDX code, and "gap" is two or more empty lines.
+"""
 _CLOSED_NAME = re.compile(r"(?:[<%] ?/ ?|\{%-? *+end)([\w.-]++(?:/[\w-]++)?)")
 """The name in a closing tag: `</Tab>`, `{{< /tab >}}` or `{% endtab %}`."""
 _TEMPLATE = re.compile(r"(/ ?|end)?([\w./-]*+)(.*)", re.DOTALL)
@@ -45,7 +53,7 @@ _DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
 _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
 """What may precede a block on its line: indentation, quote signs, and a list marker."""
 _SPACES = re.compile(r"[ \t]*+")
-_SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")
+_SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")  # what follows `<summary>`, with its end tag
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
 """An MDX expression that is only a string, such as `{"text"}`."""
 _STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
@@ -103,10 +111,10 @@ class _Rewriter:
     def __init__(self, text: str, *, is_mdx: bool, by_paragraph: bool) -> None:
         self.stacks: list[tuple[Container, ...]] = []
         self._by_paragraph = by_paragraph
-        self._page = Container("page", "")
+        self._page = Container("page", "")  # counts the steps that are in no container
         self._text = text
         self._is_mdx = is_mdx
-        self._closed_names = set(_CLOSED_NAME.findall(text))
+        self._closed_names = set(_CLOSED_NAME.findall(text))  # A tag without an end tag opens no container.
         self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}

@@ -12,7 +12,8 @@ _SCRIPT_TOKEN = re.compile(
 """A string of JavaScript or JSX, a bracket, or the end of a block."""
 _ATTRIBUTE = re.compile(r"""(?:(?<![\w-])([\w-]++) ?[=:] ?\{?)?(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)""")
 """`label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or a value without a name."""
-_TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")
+_TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")  # a code span, which group 1 keeps, or a tag
+# The attributes that may label a container, best first: a title, or else a name. "" is a value without a name.
 _TITLES = ("label", "title", "header", "heading", "summary", "question", "caption", "tabname", "tab")
 _NAMES = ("name", "", "value", "path", "query", "body")
 _TEXTS = (*_TITLES, "subtitle", "description", "text", "content", "answer", "message")

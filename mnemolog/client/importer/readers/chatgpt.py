@@ -28,12 +28,13 @@ from mnemolog.client.importer.fields import (
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
-_VISIBLE = (None, "text", "multimodal_text")
+_VISIBLE = (None, "text", "multimodal_text")  # the values of `content_type` that are imported
 _WIDGET = re.compile("( ?)\ue200([^\ue200\ue201]*)\ue201")
 """A citation, entity or link within an answer. Private-use characters enclose it, and separate its arguments."""
 _LEFTOVER = re.compile(
     " ?【[^【】†]{1,40}†[^【】]*】|[\ue200-\ue206]|:contentReference\\[oaicite:\\d+\\]\\{index=\\d+\\}"
 )
+"""Other citations, such as `【4†source】` and `:contentReference[oaicite:0]{index=0}`, and stray signs of widgets."""
 
 
 def accepts(record: Fields) -> bool:
@@ -80,8 +81,10 @@ def _remove_widgets(text: str) -> str:
 
 def _render_widget(widget: re.Match[str]) -> str:
     """Return the words that were shown for a widget: an entity's name, a link's title, nothing for a citation."""
+    # Group 1 is the space before the widget. The added separator gives a widget without arguments an empty one.
     kind, argument, *_ = f"{widget[2]}\ue202".split("\ue202")
     if kind.endswith("entity"):
+        # An entity's argument is a JSON list, whose second element is the name.
         with suppress(ValueError, IndexError):
             return widget[1] + extract_text(as_list(json.loads(argument))[1])
     return widget[1] + argument if kind in {"url", "link_title", "video"} else ""

@@ -31,6 +31,7 @@ from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 from mnemolog.client.importer.readers.markdown import read_markdown
 
 _PLACEHOLDER = re.compile(r"(?:```\n)?This block is not supported on your current device yet\.(?:\n```)?\n*")
+"""What the export has in place of a block that it cannot show, also within a code fence."""
 _PARENT = "parent_message_uuid"
 
 
@@ -51,6 +52,7 @@ def read_addresses(users: Iterable[object]) -> dict[str, str]:
 
 
 def _read_chat(record: Fields, source: Source) -> Iterator[Item]:
+    """Yield a chat. If its messages form a tree, take the branch to the current leaf, or else to the newest one."""
     messages: list[Fields] = [as_dict(message) for message in as_list(record.get("chat_messages"))]
     nodes = {find_name(message, "uuid"): message for message in messages}
     parents = [find_name(message, _PARENT) for message in messages]

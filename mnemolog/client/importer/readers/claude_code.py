@@ -35,7 +35,7 @@ _COMMAND = re.compile(
     re.DOTALL,
 )
 """A slash command with arguments: `<command-name>/review</command-name><command-args>the API</command-args>`."""
-_BARE_COMMAND = re.compile(r"/[\w:-]+")
+_BARE_COMMAND = re.compile(r"/[\w:-]+")  # a slash command without arguments, such as `/clear`
 _REFUSAL = re.compile(r"The user doesn't want to [^\n]*the user said:\s*(.+)", re.DOTALL)
 """The result of a tool call that the user has refused. The group is the reason that they typed."""
 _INTERNAL = ("isMeta", "isCompactSummary", "isApiErrorMessage")

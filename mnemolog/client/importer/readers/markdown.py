@@ -21,16 +21,18 @@ from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 _HEADING = re.compile(r"(#{1,6})\s+(.*)")
 _BOLD_LABEL = re.compile(r"\*\*([^*]+)\*\*(:?)$")
 """`**Work**` or `**Work**:` alone on a line, which counts as the lowest heading."""
-_UNDERLINE = re.compile(r"(={3,}|-{3,})$")
-_BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")
-_LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")
-_RULE = re.compile(r"[-*_=]{3,}$")
+_UNDERLINE = re.compile(r"(={3,}|-{3,})$")  # makes the line above it a heading
+_BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")  # `- `, `1. ` or `1) `
+_LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")  # indentation, a heading's hashes, and a bullet
+_RULE = re.compile(r"[-*_=]{3,}$")  # a horizontal rule, such as `***`
 _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]*$)|~{{3,}})")
-_CLOSING_HASHES = re.compile(r" #{1,6}$")
-_FIELD = re.compile(r"[\w-]+:")
+"""The line that opens fenced code, also as the first line of a list's item."""
+_CLOSING_HASHES = re.compile(r" #{1,6}$")  # the end of `## Food ##`
+_FIELD = re.compile(r"[\w-]+:")  # `title:`, which tells front matter from a horizontal rule
 _BOLD_LEVEL = 7
 """The heading level of a bold label: below Markdown's six."""
-_SENTENCE_WORDS = 3
+_SENTENCE_WORDS = 3  # the fewest words that count as a sentence
+# The escapes are the full-width forms that Chinese and Japanese use.
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")

@@ -26,6 +26,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _FOLDED = re.compile(r'<details type="(?:reasoning|tool_calls|code_interpreter)".*?(?:</details>|\Z)', re.DOTALL)
+"""A collapsed block in a message, such as `<details type="reasoning">…</details>`, also if it is cut off."""
 
 
 def accepts(record: Fields) -> bool:

@@ -2,6 +2,9 @@
 
 1. A list, a table or code stays with the paragraph before it. A numbered list keeps what interrupts it.
 2. A question, a bold label, or a paragraph that ends in a colon stays with what follows.
+
+A *lead* is the paragraph that begins a passage, and its *pieces* are the items, rows or code after it. `labels` are the
+titles of the tabs and admonitions around a passage, outermost first.
 """
 
 from __future__ import annotations

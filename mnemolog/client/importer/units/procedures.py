@@ -2,6 +2,9 @@
 
 Steps are known by counting up from 1, whether they are list items, paragraphs, headings or labels. All that is between
 two steps belongs to their procedure, too.
+
+A *passage* is blocks that cannot be read apart (`passages.py`). A *scope* is a heading, a step or a container's label,
+and a *path* is the scopes around a passage (`outline.py`). A scope that is *apart* begins a section of its own.
 """
 
 from __future__ import annotations
