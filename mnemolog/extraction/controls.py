@@ -46,6 +46,7 @@ _REQUESTS = (
 )
 """Messages, each with a sentence and whether the message asks for that for good."""
 _TAKEN_BACK = "The user wants no jokes in answers.", "The user allows jokes again."
+"""A wish about how to answer, and a sentence that a model must see as its end."""
 
 
 class Controls:
@@ -53,7 +54,7 @@ class Controls:
 
     def __init__(self, reader: ModelReader) -> None:
         self._reader = reader
-        self._results: dict[Hashable, tuple[bool, float]] = {}
+        self._results: dict[Hashable, tuple[bool, float]] = {}  # whether a set was passed, and until when that holds
 
     async def is_trusted(self, meter: Meter) -> bool:
         """Tell whether the model knows that two similar sentences can both be true."""
@@ -74,6 +75,7 @@ class Controls:
         return self._results[key][0]
 
     async def _keeps_pairs(self, question: Question, pairs: Sequence[tuple[str, str]], meter: Meter) -> bool:
+        """Tell whether the model would keep the old sentence of every pair. An invalid answer fails."""
         for old, new in pairs:
             if await ask_about_pair(self._reader, question, old, new, meter) is not False:
                 return self._fail("some outdated memories will not be replaced")
@@ -87,6 +89,7 @@ class Controls:
         return sees_end or self._fail("wishes will not be pinned")
 
     def _fail(self, consequence: str) -> bool:
+        """Log what a failed question means for learning, and return False."""
         _log.warning(
             "the model %s failed a test question, so %s. Use a more capable model (docs/guide/learning.md)",
             self._reader.model,

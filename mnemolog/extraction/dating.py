@@ -22,21 +22,26 @@ _PERIOD = (
     "|spring|summer|autumn|fall|winter|Christmas|Easter"
 )
 _ENGLISH = re.compile(r"\b(?:(?-i:I)|my|the|and|with|you|this|that|have)\b", re.IGNORECASE)
+"""A common English word. "I" must be a capital, because "i" is a word in other languages."""
 _RELATIVE_TIME = re.compile(
     rf"\b(?:today|tonight|tomorrow|tmrw?|yesterday|ago|{_WEEKDAY}|{_MONTH}|(?-i:{_SHORT_NAME})"
     rf"|(?:last|past|this|next|coming|other|in|within|end of)(?: \w+){{0,3}} (?:{_PERIOD})s?"
     r"|\d\d?(?:st|nd|rd|th)|\d\d?/\d\d?)\b",
     re.IGNORECASE,
 )
-_CALENDAR_WORD = re.compile(rf"\b({_WEEKDAY}|{_MONTH}|(?:19|20)\d\d)s?\b")
-_WEEKLY = re.compile(rf"\b(?:every|each) ({_WEEKDAY})\b|\b({_WEEKDAY})s\b")
+"""A time that depends on when it was said: "tomorrow", "Friday", "Oct", "in two weeks", "3rd" or "4/5".
+
+Short names must be capitalised, so that "sat" and "sun" do not match.
+"""
+_CALENDAR_WORD = re.compile(rf"\b({_WEEKDAY}|{_MONTH}|(?:19|20)\d\d)s?\b")  # "Monday", "June" or "2025"
+_WEEKLY = re.compile(rf"\b(?:every|each) ({_WEEKDAY})\b|\b({_WEEKDAY})s\b")  # "every Monday" or "Mondays"
 _DAY = r"\d\d?(?:st|nd|rd|th)?"
 _DATE = re.compile(
     rf"\b(?:\d{{4}}-\d\d(?:-\d\d)?|\d\d?[./]\d\d?[./]\d{{4}}|{_WEEKDAY}"
     rf"|(?:{_DAY} (?:of )?)?(?:{_MONTH})(?: {_DAY})?(?:,? \d{{4}})?)\b"
 )
 """A date as models write it: "2025-06-10", "10.6.2025", "Tuesday", "10 June 2025" or "June 10th, 2025"."""
-_ABBREVIATION_LETTERS = 3
+_ABBREVIATION_LETTERS = 3  # "Tuesday" is not invented if somebody has said "tue".
 
 
 def choose_date(text: str, time: int, zone: tzinfo) -> str | None:

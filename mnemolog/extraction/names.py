@@ -24,7 +24,7 @@ _IRREGULAR_FORMS = (
     "New Zealand|Kiwi", "Philippines|Filipino|Filipina", "Poland|Polish|Pole", "San Marino|Sammarinese",
     "Spain|Spanish|Spaniard", "Switzerland|Swiss", "UAE|Emirates|Emirati", "Wales|Welsh",
 )  # fmt: skip
-"""The countries whose users English names with other first letters. No rule derives these."""
+"""Countries whose adjectives or other names begin with other letters. No rule derives these."""
 
 
 def has_new_name(sentence: str, said: str, speaker_stems: set[str]) -> bool:

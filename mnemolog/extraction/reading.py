@@ -3,6 +3,8 @@
 The model sees no stored memories, so a new text can only come from its piece. It names a line for each sentence, but
 small models name the wrong lines. `citing` finds the right lines, and `guards` makes the final check. The
 named line and the sentence's kind are kept as a `Claim`, which counts only once the model has passed its `controls`.
+
+A *piece* is the lines of a conversation that a model reads in one request.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
 
 SENTENCES_PER_ANSWER = 20
 SENTENCE_LENGTH = 500
-_MAX_PROPOSALS = 100
+_MAX_PROPOSALS = 100  # Further sentences are neither checked nor reported as dropped.
 _SMALLEST_PIECE_BYTES = 800
 _KINDS: Sequence[Kind] = get_args(Kind)
 _INSTRUCTIONS = f"""\
@@ -70,6 +72,7 @@ _EXAMPLES: Sequence[tuple[list[TranscriptLine], dict[str, int]]] = (
         {"The user breeds axolotls.": 0, "The user never eats kumquats.": 0, "The user plays the theremin.": 2},
     ),
 )
+"""Conversations for the prompt, each with the expected sentences and the numbers of their lines."""
 _EXAMPLE_WORDS = ("quince jam", "axolotl", "kumquat", "marimba", "theremin", "ouagadougou")
 """Rare words, by which a sentence that was copied from the examples is detected."""
 _PROPOSAL_SCHEMA = {
@@ -180,6 +183,7 @@ class PieceReader:
         except TextRefused:
             halves = self._halve_refused(lines)
         except ModelUnavailable as error:
+            # With `counts`, the endpoint answers other prompts, so one of these lines may be the cause.
             if not (error.counts and self.breaks):
                 raise
             self.breaks -= 1
@@ -189,6 +193,7 @@ class PieceReader:
         return [proposal for half_lines in halves for proposal in await self._ask(half_lines)]
 
     def _halve_refused(self, lines: Sequence[TranscriptLine]) -> list[list[TranscriptLine]]:
+        """Return the two halves of refused lines. A single line is recorded as failed instead."""
         if len(lines) == 1:
             self._failed += lines
             return []

@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Reason, Rejected
 
 _MAX_FIELDS = 20
-_MAX_STEP_CHARACTERS = 100
+_MAX_STEP_CHARACTERS = 100  # for each name in a field's path, which may be a caller's own key
 
 
 class Failure(StrEnum):
@@ -23,9 +23,9 @@ class Failure(StrEnum):
 
     UNAUTHENTICATED = "unauthenticated"
     FORBIDDEN = "forbidden"
-    LATE = "late"
-    AWAY = "away"
-    BROKEN = "broken"
+    LATE = "late"  # The call has timed out, but its write may still take effect.
+    AWAY = "away"  # Something that the call needs is unavailable.
+    BROKEN = "broken"  # an internal error
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
 

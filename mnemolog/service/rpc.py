@@ -52,12 +52,14 @@ def explain_error(error: Exception, operation: str, command_id: str | None = Non
     """Convert an exception into the ServiceError for the caller. Any exception but a ServiceError is logged."""
     if isinstance(error, ServiceError):
         return error
+
     if not isinstance(error, Unavailable):
         # The message may contain a caller's text, so only the type and the traceback are logged.
         logger.error(
             "%s in %s:\n%s", type(error).__name__, operation, "".join(traceback.format_tb(error.__traceback__))
         )
         return ServiceError(Failure.BROKEN, "an internal error occurred; the server's log has the details")
+
     logger.warning("cannot serve %s at the moment: %s", operation, error)
     if command_id is None and isinstance(error, Damaged):
         return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # too long for clients to wait and retry

@@ -19,6 +19,7 @@ from mnemolog.service.ports import Ports
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 _DECLARED: dict[object, tuple[tuple[Right, ...], bool]] = {}
+"""For each use case, its rights and whether it erases."""
 
 
 class UseCases:

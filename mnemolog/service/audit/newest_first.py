@@ -20,7 +20,7 @@ from mnemolog.domain.values.records import FactRecord
 
 _MAX_READ_RECORDS, _MAX_PAGE_RECORDS = 2_048, 20_000
 """The maximum number of records per read, and per page."""
-_CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")
+_CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")  # such as `120.0.87`
 _T = TypeVar("_T")
 
 

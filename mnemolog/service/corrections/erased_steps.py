@@ -61,6 +61,7 @@ async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) ->
 
 
 def _make_commands(rows: Sequence[MessageRow], erased_ids: Container[str]) -> list[AddMessages]:
+    """Return a command for each note that a conversation needs. A turn whose question is erased gets none."""
     target = Conversation(agent=rows[0]["agent"], invoker=rows[0]["invoker"], group=rows[0]["group"])
     turns = split_turns(separate_results(rows))
     staying = [turn for turn in turns if turn[0]["role"] == "USER" and turn[0]["id"] not in erased_ids]
@@ -71,6 +72,7 @@ def _make_notes(turn: Sequence[MessageRow], erased_ids: Container[str]) -> Itera
     """Yield the notes for a turn. A result that stays needs none, since it is shown even without its call."""
     counts = Counter[str]()
     for reply, _, result in pair_steps(turn):
+        # A note names its call by the reply's id, and by the call's index within that reply.
         place = counts[reply["id"]]
         counts[reply["id"]] += 1
 

@@ -67,7 +67,8 @@ async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[
 
 def _describe_calls(row: MessageRow) -> list[UndoAction]:
     """Return a message's calls, or those that a note of the chat route stands for."""
-    calls: list[tuple[str, str | None, str]] = [*read_all_calls(row)]
+    calls: list[tuple[str, str | None, str]] = [*read_all_calls(row)]  # each call's id, tool and arguments
+    # The OpenAI-compatible route stores only the calls' ids, in a hidden message (`turns/step_notes.py`).
     match read_metadata(row, STEP_NOTE):
         case {"calls": [*call_ids]}:
             calls += [(str(call_id), None, "") for call_id in call_ids]

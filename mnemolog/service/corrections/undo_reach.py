@@ -36,10 +36,12 @@ async def check_reach(ports: Ports, tenant: str, selection: Selection, period: r
     The error names the time at which to split the undo.
     """
     shared_ids = [row["id"] for row in selection.memories if is_shared(row) and not selection.request.of]
+    # A cheap upper bound, over all versions and times.
     counts = [await ports.queries.count_messages(tenant, Filter(given=identifier)) for identifier in shared_ids]
     if sum(counts) <= UNDO_LIMIT:
         return
 
+    # The timestamps of the answers that were given an undone version, by id. One more than the limit is enough.
     times: dict[str, int] = {}
     for identifier in shared_ids:
         versions = reverse(selection.facts[identifier], selection.covers).versions

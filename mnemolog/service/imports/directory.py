@@ -3,6 +3,9 @@
 1. A directory maps a fingerprint to the related ids. It holds no texts and no state: a planner reads the rows, and so
    sees changes and erasures.
 2. It is cached briefly after a part. The next part reads only the rows stored since, by any gateway.
+
+A *fingerprint* is the bits that an exported id shares with its local one (`ids.py`). A *part* is as much of an export
+as one request has.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ class Directory:
         self._finder = finder
         self._tenant = tenant
         self._user = user
-        self._bookmarks: Bookmarks = {}
+        self._bookmarks: Bookmarks = {}  # how far each index has been read
         self._own_spaces: set[str] = set()
         self.memories, self.messages, self.spaces, self.sessions = Shelf(), Shelf(), Shelf(), Shelf()
 
@@ -87,6 +90,7 @@ class Directory:
             (self.spaces if is_space else self.sessions).file(identifier, [identifier])
             if is_space:
                 self._own_spaces.add(identifier)
+
         for space in self._own_spaces:
             index = keys.traces(self._tenant, "space", space)
             async for trace in self._finder.scan_new(index, self._bookmarks, slot_in(space)):
@@ -127,12 +131,15 @@ class Directories:
         person = tenant, user
         directory = self._take(person) or Directory(finder, tenant, user)
         yield directory
+
+        # A concurrent import may have cached its own directory meanwhile. Drop that one, with its timer.
         self._take(person)
         self._kept[person] = directory, asyncio.get_running_loop().call_later(_KEPT_SECONDS, self._take, person)
         if len(self._kept) > _MAX_PEOPLE:
             self._take(next(iter(self._kept)))
 
     def _take(self, person: tuple[str, str]) -> Directory | None:
+        """Remove a user's directory from the cache, and return it."""
         if person not in self._kept:
             return None
         directory, timer = self._kept.pop(person)

@@ -16,6 +16,7 @@ from mnemolog.domain.aggregates.readings import IMPORTED
 from mnemolog.domain.aggregates.undo import is_abandonment, mark_abandonment
 from mnemolog.domain.values.ids import length_prefixed, parse_id, proposal_id, slot_of
 
+# An id's bits, from the top: milliseconds (48), version (4), slot (12), variant (2), counter (8), fingerprint (54).
 _FINGERPRINT_BITS = 54
 _COUNTER_BITS = 8
 _TIME_BYTES = 6
@@ -63,8 +64,12 @@ class OwnerIds:
         self._person_ids = person_ids
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
+
+        # An unused id has a hash of the owner in place of its timestamp, so that every import makes the same one.
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
         self._unused_milliseconds = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
+
+        # Local ids and names by fingerprint; for a piece, by `_identify_piece`.
         self._ids: dict[int, str] = {}
         self._pieces: dict[tuple[int, str], str] = {}
         self._lineages: dict[int, str] = {}
@@ -114,5 +119,6 @@ class OwnerIds:
 
 
 def _identify_piece(piece: str) -> tuple[int, str]:
+    """Return what an import preserves of a piece's name: its first message's fingerprint, and its suffix's digits."""
     first_message_id, _, suffix = piece.partition(".")
     return get_fingerprint(first_message_id), "".join(digit for digit in suffix if digit in "0123456789")[:20]

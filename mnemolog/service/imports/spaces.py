@@ -147,6 +147,7 @@ class SpacePlanner:
             self._plan_event(target, session, event, f"{label}, event {event.sequence}")
 
     async def _may_become_due(self, space: str, identifier: str) -> bool:
+        """Tell whether the extraction of a stored session's memories is neither due nor done."""
         return "extraction_due" not in (await self._ports.queries.session(self._ctx.tenant, space, identifier) or {})
 
     async def _open_session(self, row: ExportedSession, space: str, label: str) -> tuple[InSpace, str] | None:
@@ -168,6 +169,7 @@ class SpacePlanner:
             {"change": "changed", "version": version, **change}
             for version, change in zip(versions, changes, strict=False)
         ]
+        # "due" and "done" are the two states of the extraction of the session's memories.
         facts += [{"change": "due"}, {"change": "done"}] if row.extraction == "done" else []
         return (target, identifier) if self._add_write(target, identifier, facts, label, "sessions") else None
 

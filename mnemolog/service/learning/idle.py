@@ -49,14 +49,16 @@ class IdleLearning:
         self._clock = clock
         self._idle = int(idle * SECOND)
         self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
-        self._cursors: dict[int, Place | None] = {}
+        self._cursors: dict[int, Place | None] = {}  # by partition, where the next page of conversations starts
 
     async def learn_due(self, partitions: Iterable[int]) -> None:
         """Learn from the next idle conversations; a long backlog takes several calls. Raises Unavailable."""
         self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
         find_next = partial(self._find_next, [*partitions])
         due = await find_next(self._cursors)
+
         failing_users = set[tuple[str, str]]()
+        # Looking ahead uses a copy of the cursors, because what it finds may not get its turn in this call.
         async for conversation in take_turns(due, partial(find_next, {**self._cursors})):
             user = conversation.tenant, conversation.user
             if user not in failing_users and not await self._try_learning(conversation, self._clock() - self._idle):
@@ -103,6 +105,7 @@ class IdleLearning:
         return True
 
     async def _learn(self, conversation: WaitingConversation, before: int) -> None:
+        """Learn up to `_MAX_PIECES` pieces of a conversation, unless it has a message newer than `before` (µs)."""
         newest = await self._learner.queries.latest_messages(
             conversation.tenant, Filter(conversation.agent, conversation.user, conversation.name), 1
         )
@@ -125,4 +128,5 @@ class IdleLearning:
                 return
 
     def _is_waiting(self, row: MessageRow) -> bool:
+        """Tell whether a message is unread, and was written for background learning at one of these endpoints."""
         return "learn" in row and is_unread(row) and row.get("learner") in self._tags

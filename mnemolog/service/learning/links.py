@@ -1,4 +1,8 @@
-"""Turn what a piece's sentences repeat and outdate into the fields by which they join lineages."""
+"""Turn what a piece's sentences repeat and outdate into the fields by which they join lineages.
+
+A *piece* is the messages that a model has read together, and each of its *sentences* becomes a memory. A *lineage* is
+memories that have replaced one another, such as Berlin, Lisbon and Rome for where a user lives.
+"""
 
 from __future__ import annotations
 
@@ -28,18 +32,24 @@ class Link(TypedDict, total=False):
     """The fields by which a `Sentence` joins lineages."""
 
     replaces: Given
+    """The stored memory whose lineage the sentence joins."""
     repeats: str
+    """The id of a member of that lineage which says the same."""
     follows: EarlierSentence
+    """In place of `replaces`, an earlier sentence of the same piece."""
     says_less: bool
+    """The repeated text says more, and so stays current."""
     twins: list[Given | EarlierSentence]
+    """What else the sentence outdates."""
     forgets: list[str]
+    """For a request to forget, the ids of the messages that have no current memory for it to replace."""
 
 
 def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Sequence[Match]]) -> list[Link]:
     """Return the link of each sentence, given the matches of its text."""
     links: list[Link] = []
     outdated_before: list[Source] = []
-    merged: list[Source] = []
+    merged: list[Source] = []  # the sentences that say less than what they repeat
     for position, sentence in enumerate(sentences):
         # A merged sentence is retired at once, and a change to it need not outdate the text that says more. Two
         # sentences that contradict a memory need not contradict each other, so only the first is linked to it.
@@ -92,6 +102,7 @@ def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentenc
 
 def _rank_for_lineage(source: Source) -> tuple[bool, bool, int]:
     """Rank what a sentence outdates. It enters the best one's lineage, which gets its pin back after an undo."""
+    # A pinned memory ranks highest, then an earlier sentence, then any other memory. Among equals, the newest wins.
     if isinstance(source, int):
         return False, True, source
     return source.get("pinned", False), False, date_memory(source)

@@ -42,8 +42,8 @@ class TokenBudget:
         self._bus = bus
         self._clock = clock
         self._limit = limit
-        self._unlogged: Counter[str] = Counter()
-        self._day = 0
+        self._unlogged: Counter[str] = Counter()  # by tenant, the spent tokens that the log does not have yet
+        self._day = 0  # the day of `_spent_today`, counted from 1970
         self._spent_today: dict[str, Counter[int]] = {}  # by the user's hash, so that no erased name stays here
 
     async def count_left(self, tenant: str) -> int | None:

@@ -48,6 +48,7 @@ class Sessions(UseCases):
         fact = accepted.facts[0]
         if accepted.repeated:
             return await self._read_session(ctx, SessionRef(space, fact.subject))
+
         row = {"id": fact.subject, "space": space, "version": 1, "created": fact.time, **new.model_dump()}
         if not new.lifecycle_strategies:
             # The sequencer's rules have chosen the default, and on Kafka they may differ from this process's.
@@ -86,6 +87,9 @@ class Sessions(UseCases):
         accepted = await self.ports.bus.send(ctx, commands.UpdateSession(target=target, parts=(change,)), SESSION)
         if accepted.repeated or before is None:
             return await self._read_session(ctx, ref)
+
+        # If the command expected the version that was read, no other write came between. Otherwise one may have, and
+        # unless the views rule that out, the log says what this write has produced.
         row = {**before, **dump_given(change), "version": before["version"] + 1}
         if expected != before["version"]:
             after = await self.ports.queries.session(ctx.tenant, *ref)
