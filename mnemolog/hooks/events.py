@@ -36,7 +36,7 @@ STARTS = (START, SUBAGENT_START)
 BUDGET_TOKENS = 1_000
 _GREETING = "Hello"
 """Small talk triggers no search, so the context for this query has only the items that every context has."""
-_GIVEN_LIMIT = 100
+_GIVEN_LIMIT = 100  # the most sources that the server accepts with an answer
 _PAGE_LIMIT = 1_000
 _PERSONS_SOURCES = (None, "user", "sdk")
 """Claude Code may name a prompt's source. These sources are the user; all others are timers and programs."""
@@ -162,6 +162,8 @@ class Conversation:
         state.question = None
         state.save()  # if this hook times out, the answer must not be attached to an earlier question
 
+        # Another hook may still block this prompt, so it is stored as pending, and accepts the previous one. Without a
+        # transcript, nothing could show that it was blocked (see `history.py`).
         batch = name_pending_batch(turn) if turn["transcript"] else None
         marks = {PENDING: batch, ACCEPTS: state.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
         metadata = _make_metadata(marks)

@@ -27,7 +27,7 @@ _ADVICE: dict[type, str] = {
     UnicodeDecodeError: "; save it as UTF-8",
     json.JSONDecodeError: "; JSON has no comments, and no comma before a closing bracket",
 }
-_INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
+_INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)  # the indentation before a key of JSON
 
 
 class CodingAgent(NamedTuple):
@@ -51,6 +51,7 @@ class CodingAgent(NamedTuple):
     def list_project_settings(self, folder: Path) -> list[Path]:
         """Return the file for a folder's project, and then those in which release 0.2.0 may have put hooks."""
         work_tree, project = find_work_tree(folder), find_project(folder)
+        # `work_tree` is the checkout that has the folder, and `root` is the repository's main checkout.
         root = project if (project / ".git").exists() else work_tree  # A bare repository has no main work tree.
         paths = [root / self.folder / self.project_file, *(top / self.folder / self.file for top in (root, work_tree))]
         return list(dict.fromkeys(paths))

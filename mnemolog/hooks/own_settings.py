@@ -2,6 +2,9 @@
 
 Reading and validating them would double a hook's run time. So a hook caches the result beside the holder's socket,
 without any API key, for the next hook with the same variables. The cache is deleted when the holder exits.
+
+The *holder* is the process that has the folder open. `program` is the JSON of the settings that apply only to the
+caller, such as its language model.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from typing import NamedTuple
 from mnemolog.folder.sharing.guest import ANY_MODEL
 from mnemolog.folder.sharing.protocol import CHANNEL
 
-_LINGER_SECONDS = 300
+_LINGER_SECONDS = 300  # how long the holder outlives a hook, so that the next hook need not open the folder
 _PLAIN_VARIABLES = frozenset(
     f"MNEMOLOG_{name}" for name in ("DATA", "HOOKS", "LINGER", "MODEL", "MODELS", "TOKEN", "URL")
 )
@@ -73,6 +76,7 @@ def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
 
 
 def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
+    """Return the settings with this API key in `program`, or with none."""
     program = json.loads(settings.program or "{}")
     program.pop("extract_key", None)
     program |= {"extract_key": key} if key else {}

@@ -14,15 +14,17 @@ from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.seals import make_seal
 
 GENERAL_AGENT = "assistant"
+"""The agent whose memories every project reads. A project's own memories are under an agent of its own."""
 LIST_HINT = 'Type "remember:" alone to list the rules.'
 _SEALS = "mnemolog.seals"
 """Metadata of a rule: a seal of each machine on which its user has typed it."""
 _OPEN, _CLOSE = '<user_rules note="standing instructions, typed by the user">', "</user_rules>"
-_BULLET = r"(?:[-*•]|\d{1,3}[.)])[ \t]"
+_BULLET = r"(?:[-*•]|\d{1,3}[.)])[ \t]"  # "- ", "1. " or "1) "
 _PAGE_RULES = 1_000
 _SHOWN_CHARACTERS = 200
 
 Rule = dict[str, Any]
+"""A pinned memory, as the API returns it."""
 
 
 class DropResult(NamedTuple):

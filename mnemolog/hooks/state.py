@@ -1,4 +1,8 @@
-"""The state that a conversation's hooks share between events: names, ids and positions, but no text."""
+"""The state that a conversation's hooks share between events: names, ids and positions, but no text.
+
+The *agent's history* is what the coding agent still sends to its model. A *given* item is a memory or message that a
+hook has added to it. A *pending* prompt is stored but hidden, until a later message accepts its *batch* by name.
+"""
 
 from __future__ import annotations
 
@@ -31,31 +35,39 @@ _SAVED = (
     "rule_turn",
     "accepted_mark",
 )
+"""The attributes of `HookState` that its file has."""
 
 
 class TurnState(TypedDict):
     """A prompt that the agent has in its history, or will have unless another hook blocks it."""
 
     key: str
+    """The idempotency key under which the prompt is stored."""
     id: str | None
     """The agent's name for the turn."""
     opens_turn: bool
+    """False for a prompt that was typed while the agent was still working on the same turn."""
     transcript: str
     offset: int
     """The transcript's path, and its size when the prompt was sent."""
     step: str | int | None
     """The prompt's name in the transcript, once it is seen there."""
     given_before: int
+    """How many items of `HookState.given` precede this turn's own."""
     question: str | None
+    """The id of the stored prompt."""
     stored: str | None
+    """The timestamp of the turn's first stored message."""
     answer: str | None
-    """The id of the stored prompt, the timestamp of the turn's first stored message, and the id of its last answer."""
+    """The id of the turn's last stored answer."""
     is_pending: bool
     """The prompt is not yet known to have reached the model."""
     has_unpinned_rule: bool
+    """The prompt begins with "remember:", and its rule has yet to be pinned."""
     has_missed_context: bool
     """The prompt followed a rewind that was not yet visible, so its context lacked the items of the rewound turns."""
     is_inherited: bool
+    """The turn is stored in the conversation from which this one was forked."""
 
 
 def name_pending_batch(turn: TurnState) -> str:
@@ -73,6 +85,7 @@ class HookState:
         self._path = locate_user_folder("state") / "hooks" / name
         saved = _read_state(self._path)
         self._session = session
+
         self.is_new = not saved
         """Whether no earlier hook has left a state: this is the first, or it is lost."""
         self.agent: str | None = saved.get("agent")
@@ -91,6 +104,7 @@ class HookState:
         self.may_be_fork: bool = saved.get("may_be_fork", False)
         """Whether the conversation started with a history whose origin is not known yet."""
         self.transcript_bytes: int = saved.get("transcript_bytes", 0)
+        """The transcript's size at the last event. What follows it is new."""
         self.skips_answer: bool = saved.get("skips_answer", False)
         """Whether the agent now answers something that is not stored."""
         self.rule_turn: str | None = saved.get("rule_turn")
@@ -177,6 +191,7 @@ class HookState:
         self.given = [*parent.given, *self.given]
 
     def _drop_given(self, start: int, end: int) -> None:
+        """Remove a range of the given items, and adjust each turn's `given_before`."""
         del self.given[start:end]
         for turn in self.turns:
             turn["given_before"] -= max(min(turn["given_before"], end) - start, 0)
@@ -209,7 +224,7 @@ class HookState:
         import tempfile  # Few hooks warn, and this takes milliseconds.
 
         name = f"mnemolog-{self._path.name}.{topic}"
-        for preferred in (self._path.parent, None):
+        for preferred in (self._path.parent, None):  # None stands for the temporary folder.
             with suppress(OSError):
                 folder = preferred or Path(tempfile.gettempdir())
                 make_private_folder(folder)

@@ -1,4 +1,7 @@
-"""Match the person's messages to the copies that a guard has rebuilt. The guard may also drop or add messages."""
+"""Match the person's messages to the copies that a guard has rebuilt. The guard may also drop or add messages.
+
+A *guard* is a program's filter or middleware that rewrites a request before the model gets it, as to mask a name.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,15 @@ from typing import Self
 from mnemolog.integrations._prompts import CONTEXT_BLOCK
 
 _MAX_PAIRS = 50
+"""Only so many of the last texts of the shorter list are aligned, because the cost is quadratic."""
 _PAIR_BONUS = 0.01
 """Lets a text that was replaced entirely keep its place, but weighs less than any real likeness."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Wording:
+    """The trigrams of a text's characters, without any block of recalled context, and whether it had such a block."""
+
     trigrams: frozenset[str]
     has_context: bool
 
@@ -39,18 +45,23 @@ def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, 
     """
     if originals == received:
         return {place: place for place in range(len(originals))}
+
     start = max(min(len(originals), len(received)) - _MAX_PAIRS, 0)
     candidates = [_Wording.parse(text) for text in received[start:]]
+
     # A cell has the best score for the first `row` originals and the first `column` candidates.
     scores = [[0.0] * (len(candidates) + 1)]
     for place in range(start, len(originals)):
         original = _Wording.parse(originals[place])
+        # A newer original gets a larger bonus, so that the oldest count as dropped.
         bonus = _PAIR_BONUS * (1 + place / len(originals))
         above = scores[-1]
         cells = [0.0]
         for column, candidate in enumerate(candidates):
             cells.append(max(cells[-1], above[column + 1], above[column] + original.compare(candidate) + bonus))
         scores.append(cells)
+
+    # Walk back from the last cell. A score that neither neighbour has comes from a pair.
     places = {}
     row, column = len(scores) - 1, len(candidates)
     while row and column:

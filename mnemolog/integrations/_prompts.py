@@ -72,6 +72,7 @@ class SteadyContext:
                 _log.warning(
                     "the context has no room for %d of the pinned memories; raise `budget`", fresh.pinned_omitted
                 )
+
         digest = hashlib.sha256("".join([self.context.text, *sorted(hidden_ids)]).encode()).hexdigest()[:16]
         if digest != self.digest:
             self.digest = digest
@@ -103,6 +104,8 @@ def remove_context(text: str, context: Context, question: str) -> str:
         return before + after.lstrip("\n")
     if CONTEXT_BLOCK.search(text):
         return CONTEXT_BLOCK.sub("", text, count=1)
+
+    # The block's tags are gone, so drop each paragraph with a recalled text that the question itself lacks.
     recalled = [words for item in context.items if (words := _flatten(item.text)) not in _flatten(question)]
     return "\n\n".join(
         paragraph for paragraph in text.split("\n\n") if not any(words in _flatten(paragraph) for words in recalled)
@@ -114,9 +117,12 @@ def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[Con
     request = "\n\n".join(texts)
     if context.text in request:
         return context.items
+
+    # A block with as many lines as before has lost no item, even if words in it are masked.
     blocks = [block.strip() for block in CONTEXT_BLOCK.findall(request)]
     if blocks and blocks[-1].count("\n") == context.text.count("\n"):
         return context.items
+
     words = _flatten(request)
     given = [item for item in context.items if _flatten(item.text) in words]
     if len(given) < len(context.items):

@@ -27,11 +27,12 @@ MAX_HITS = 100
 CONCURRENCY = 32
 CUT_SUFFIX = " […]"
 CUT_LENGTH = 2_000
+"""How many characters `fit_text` keeps of a text that is too large. `CUT_SUFFIX` follows them."""
 _ITEM_BYTES = 1_000_000
 """Text and metadata together; the rest of an item's 1 MiB is for names."""
 _REQUEST_BYTES = 3 << 20
 _LONGEST_REF = 100
-_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # a UUID in lower case
 
 
 class NotJson(Invalid, TypeError):

@@ -82,8 +82,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         file = await self._find_file(path)
         if file is None:
             return await self._view_directory(path)
+
         lines = _get_text(file).split("\n")
         self._seen_hashes[path] = hash(_get_text(file))
+        # `view_range` counts lines from 1 and includes its end. An end of -1 means the last line.
         first, last = command.view_range if len(command.view_range or ()) == 2 else (1, -1)  # noqa: PLR2004 -- a pair
         numbered_lines = _number_lines(lines, max(1, first), len(lines) if last == -1 else last)
         return f"Here's the content of {path} with line numbers:\n{numbered_lines}"
@@ -104,20 +106,24 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         old = command.old_str
         new = command.new_str or ""
         text = _get_text(file)
+
         offsets = [occurrence.start() for occurrence in islice(re.finditer(re.escape(old), text), _MAX_OCCURRENCES)]
         if not offsets:
             message = f"No replacement was performed, old_str `{old}` did not appear verbatim in {path}."
             raise ToolError(message)
-        lines = [text.count("\n", 0, offset) + 1 for offset in offsets]
+        line_numbers = [text.count("\n", 0, offset) + 1 for offset in offsets]
         if len(offsets) > 1:
             message = (
                 f"No replacement was performed. Multiple occurrences of old_str `{old}` in lines: "
-                f"{', '.join(map(str, lines))}. Please ensure it is unique"
+                f"{', '.join(map(str, line_numbers))}. Please ensure it is unique"
             )
             raise ToolError(message)
+
         new_text = text.replace(old, new)
         await self._write(path, new_text, file)
-        snippet = _number_lines(new_text.split("\n"), max(1, lines[0] - 2), lines[0] + new.count("\n") + 2)
+        snippet = _number_lines(
+            new_text.split("\n"), max(1, line_numbers[0] - 2), line_numbers[0] + new.count("\n") + 2
+        )
         return (
             f"The memory file has been edited. Here is the snippet showing the change (with line numbers):\n{snippet}"
         )
@@ -135,6 +141,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
                 f"It should be within the range [0, {len(lines)}]."
             )
             raise ToolError(message)
+
         lines.insert(command.insert_line, command.insert_text.rstrip("\n"))
         await self._write(path, "\n".join(lines).removesuffix("\n") + "\n", file)
         return f"The file {path} has been edited."
@@ -169,6 +176,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             message = f"The destination {new_path} already exists: take another name"
             raise ToolError(message)
         await self._check_directory(new_path)
+
         for file in files:  # all are copied first, so that one place has them all if this is interrupted
             path = new_path + str(file.key)[len(old_path) :]
             await self._memory.add(
@@ -189,9 +197,12 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             await self._memory.close()
 
     async def _view_directory(self, path: str) -> str:
+        """List the files and subdirectories below a path, with their sizes. Raises ToolError if it is missing."""
         files = await self._list_files(path)
         if not files and path != _ROOT:
             raise _make_missing_path_error(path)
+
+        # A file counts towards each listed directory above it. A subdirectory's name ends with a slash.
         sizes: dict[str, int] = {path: 0}
         for file in files:
             size = len(_get_text(file).encode())
@@ -200,6 +211,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             for depth in range(1, min(len(parts), _LISTED_DEPTH) + 1):
                 name = "/".join([path, *parts[:depth]]) + ("/" if depth < len(parts) else "")
                 sizes[name] = sizes.get(name, 0) + size
+
         header = f"Here're the files and directories up to {_LISTED_DEPTH} levels deep in {path}:"
         lines = [header, *(f"{_format_size(size)}\t{name}" for name, size in sorted(sizes.items()))]
         return _cut_view("\n".join(lines), f"There are {len(files)} files; view a directory below this one.")
@@ -221,6 +233,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return path, file
 
     def _check_unchanged(self, file: Entry) -> None:
+        """Raise ToolError if a file differs from what Claude last saw. One that Claude has not seen passes."""
         if self._seen_hashes.get(file.key) not in {None, hash(_get_text(file))}:
             message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it before you retry"
             raise ToolError(message)
@@ -241,6 +254,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return [entry async for entry in entries if (entry.key or "").startswith(f"{path}/")]
 
     async def _write(self, path: str, text: str, old: Entry | None = None) -> None:
+        """Store a file. Raises Conflict if it has changed since `old` was read or, without `old`, if it exists."""
         metadata = {name: value for name, value in old.metadata.items() if name != "empty"} if old else {}
         await self._memory.add(
             text or _EMPTY,

@@ -133,6 +133,7 @@ class MnemologMemoryStore(MemoryStore):
         if not content.strip():
             message = "content must not be empty"
             raise Invalid(message)
+
         content = repair_text(content)
         metadata = metadata and to_json_values(metadata)
         for spelling in dict.fromkeys([content, content.strip()]):  # earlier releases did not strip
@@ -143,6 +144,7 @@ class MnemologMemoryStore(MemoryStore):
                     if metadata in (None, entry.metadata)
                     else await self._memory.update(entry.id, metadata=metadata)
                 )
+        # `key` is the loop's last: that of the stripped text.
         return await self._memory.add(content, user=self._user, agent=self._agent, key=key, metadata=metadata)
 
     def get_tools(self) -> list[AgentTool]:

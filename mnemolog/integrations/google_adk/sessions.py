@@ -1,6 +1,9 @@
 """Store the events of one session, as messages or as memories.
 
 ADK adds a whole session after each turn. A receipt for each event keeps an erased one from being stored again.
+
+A *ref* is the event's id as a message has it, and a *receipt* records that a ref was stored. A message is *gone* if it
+was undone or erased.
 """
 
 from __future__ import annotations
@@ -61,6 +64,7 @@ class SessionWriter:
         earlier, new = await self._split_unknown(events)
         for event in new:
             await self._add_memory(event, metadata)
+        # With `was_stored`, this stores only the receipts, and no messages.
         await self._sync([_make_stub(event) | {"was_stored": True} for event in (*earlier, *new)], store=True)
 
     def make_key(self, event: Event) -> str:
@@ -84,6 +88,7 @@ class SessionWriter:
     async def _sync(
         self, messages: Sequence[Mapping[str, Any]], *, store: bool = False, is_whole: bool = False
     ) -> list[turns.HeldState]:
+        """Compare messages with the conversation in batches, and return their states. Only the last can show a fork."""
         states: list[turns.HeldState] = []
         for batch in split_batches(messages, turns.MOST_HELD):
             is_last = len(states) + len(batch) == len(messages)

@@ -42,9 +42,11 @@ def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[A
     for place, message in reversed([*enumerate(messages)]):
         content = [message.content] if isinstance(message.content, str) else message.content
         blocks = [{"type": "text", "text": block} if isinstance(block, str) else block for block in content]
-        texts = [number for number, block in enumerate(blocks) if block.get("type") == "text" and block["text"].strip()]
-        if texts:
-            blocks[texts[-1]] = {_CACHE_CONTROL: cache_control, **blocks[texts[-1]]}
+        text_indexes = [
+            number for number, block in enumerate(blocks) if block.get("type") == "text" and block["text"].strip()
+        ]
+        if text_indexes:
+            blocks[text_indexes[-1]] = {_CACHE_CONTROL: cache_control, **blocks[text_indexes[-1]]}
             cacheable[place] = message.model_copy(update={"content": blocks})
             break
     return cacheable
@@ -53,11 +55,11 @@ def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[A
 def add_question_breakpoints(request: ModelRequest[Any]) -> ModelRequest[Any]:
     """Return a request with OpenAI's breakpoints, if its settings or its model name that cache."""
     fields = vars(request.model)
-    holders = (request.model_settings, fields, fields.get("model_kwargs"), fields.get("extra_body"))
+    option_sources = (request.model_settings, fields, fields.get("model_kwargs"), fields.get("extra_body"))
 
     instructions = {"role": "system", "content": request.system_message.content if request.system_message else ""}
     plain = [{"role": _ROLES.get(message.type), "content": message.content} for message in request.messages]
-    _, *cacheable = add_openai_breakpoints([instructions, *plain], holders, "text")
+    _, *cacheable = add_openai_breakpoints([instructions, *plain], option_sources, "text")
 
     messages = [
         message if new is old else message.model_copy(update={"content": new["content"]})

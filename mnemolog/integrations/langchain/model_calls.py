@@ -47,9 +47,11 @@ class ModelCalls(BaseCallbackHandler):
         self._prompt = prompt
         self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
+        """By LangChain's run id, whether the agent itself has started a chain or a model call, and not a middleware."""
         self._requests: dict[UUID, list[BaseMessage]] = {}
         self._answered: list[_AnsweredCall] = []
         self._has_agents_reply = False
+        """Whether a chain of the agent has ended, even if no model call within it was reported."""
         self.cache_control: Any = None
         """The breakpoint for a provider's cache that the agent's last request has asked for."""
 

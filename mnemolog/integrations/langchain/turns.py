@@ -1,4 +1,8 @@
-"""Store a run's turn, and compare its thread with the conversation. The graph's state keeps only ids of the turn."""
+"""Store a run's turn, and compare its thread with the conversation. The graph's state keeps only ids of the turn.
+
+A *thread* is LangGraph's history of a chat, and a *fork* continues it from an earlier checkpoint. A *step* is a reply
+that calls tools, or a tool's result. A message is *gone* if it was undone or erased.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +38,7 @@ class OpenTurn(TypedDict):
     user: str
     question: str | None
     given: list[dict[str, Any]]
+    """The ids and versions of the recalled items that have reached the model."""
     message_id: NotRequired[str | None]
     """LangChain's id of the question."""
     earlier_ids: NotRequired[list[str]]
