@@ -1,6 +1,19 @@
 """The states of a tool call, and the events that change them. `steps.track_calls` reads the events from stored rows.
 
-A call is "running" from the moment it is stored, since no row can say whether its program is still alive.
+A call is "running" from the moment it is stored, since no row can say whether its program is still alive. An *attempt*
+is one run of a turn, and a *note* is a hidden message without words.
+
+| State      | The call                                                    |
+|------------|-------------------------------------------------------------|
+| running    | was handed to a program, and has no result                  |
+| waiting    | waits for an approval                                       |
+| resumed    | was started again after waiting                             |
+| skipped    | was not begun by its attempt                                |
+| unknown    | may have run, and is not offered again                      |
+| superseded | was waiting when a later turn made the same call            |
+| dropped    | was waiting when it was stopped                             |
+| lapsed     | was skipped, and then stopped or left behind by the model   |
+| done       | has its result                                              |
 
 | Event                | Comes from                                                              |
 |----------------------|-------------------------------------------------------------------------|
@@ -29,6 +42,7 @@ GIVEN_UP = "outcome unknown: this call may have taken effect, so it is not run a
 """The result that a real one may still replace. It is stored, so it must never change."""
 
 _ALWAYS: Mapping[Event, State] = {"result": "done", "given up": "unknown"}
+# By state and event, the next state. An event that is not listed changes nothing.
 _TABLE: Mapping[State, Mapping[Event, State]] = {
     "running": {
         **_ALWAYS,

@@ -12,13 +12,18 @@ PROJECT_PREFIX = "project:"
 _LONGEST_CHARACTERS = 100_000
 _MOST_UNCLOSED = 20
 """Each failed search for a closing tag scans the rest of the text, so the number of failures is capped."""
+
+# What Claude Code injects at the start of a line: a tag such as `<system-reminder>` or `<ide_selection>`, whose name is
+# group 1, or `[Request interrupted by user]`.
 _WRAPPER = re.compile(
     r"(?:^|(?<=</bash-stdout>)|(?<=</bash-input>))[ \t]{0,40}"
     r"<(system-reminder|command-(?:name|message|args|contents)|task-notification"
     r"|(?:local-command-|ide_|bash-)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
     re.MULTILINE,
 )
+# The heading after which an editor puts what was typed: `## My request for Codex:`.
 _EDITOR_REQUEST = re.compile(r"^## My request(?P<codex> for Codex)?:\r?$", re.MULTILINE)
+# The start of a prompt that no person has typed.
 _OTHER_SENDER = re.compile(
     r"<(?:task-notification|cross-session-message|teammate-message)[ >]"
     r"|\[(?:SYSTEM NOTIFICATION|SCHEDULED TASK|[^\]\n]{0,60}NOT USER INPUT)"
@@ -29,10 +34,12 @@ _OTHER_SENDER = re.compile(
     r"|## Memory Writing Agent|Analyze this rollout and produce JSON|Generate a concise, single-line task title"
     r"|Side conversation boundary\.|# AGENTS\.md instructions"
 )
+
+# For `<agent-message from="planner">`: its name and attributes, the name's end `-message`, and ` from=`.
 _OPENING_TAG = re.compile(r"<([a-z][a-z_-]{0,60})((?: [^<>]{0,1000})?)>")
 _ENVELOPE_NAME = re.compile(r"[_-](?:message|notification|event|reminder|context|prompt|task|aborted|command|action)$")
 _SENDER_ATTRIBUTE = re.compile(r" (?:from|sender|source)\w{0,20}=")
-_RULE_ORDER = re.compile(r"(remember|forget)[ \t]{0,3}[:\uff1a]", re.IGNORECASE)
+_RULE_ORDER = re.compile(r"(remember|forget)[ \t]{0,3}[:\uff1a]", re.IGNORECASE)  # `remember:`, also with a wide colon
 
 
 class RuleOrder(NamedTuple):
@@ -68,7 +75,7 @@ def strip_injected(text: str) -> str:
     """
     pieces = []
     unclosed_names = set()
-    start = position = 0
+    start = position = 0  # where the text that stays begins, and where the next search does
 
     while wrapper := _WRAPPER.search(text, position):
         position = wrapper.end()
@@ -104,5 +111,5 @@ def prepare_text(text: str) -> str:
     text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()
     if len(text) <= _LONGEST_CHARACTERS:
         return text
-    end = _LONGEST_CHARACTERS // 2 - 10
-    return f"{text[:end]}\n[…]\n{text[-end:]}"
+    kept_length = _LONGEST_CHARACTERS // 2 - 10  # at each end, which leaves room for the ellipsis
+    return f"{text[:kept_length]}\n[…]\n{text[-kept_length:]}"

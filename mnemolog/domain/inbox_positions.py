@@ -17,6 +17,7 @@ from mnemolog.domain.values.times import SECOND
 
 POSITION_HEADER = "inbox-position"
 """The command header that holds the inbox position."""
+# `<inbox>/<partition>@<offset>@<time>`, such as `9f2c41d0/3@1207@1795004800123000`.
 _POSITION = re.compile(r"([0-9a-f]{8})/([0-9]{1,4})@([0-9]{1,19})@([0-9]{1,19})")
 _MAX_PARTITIONS = 4_096
 """A cap on partition numbers: any producer may write the header, and all positions must fit into one record."""
@@ -75,6 +76,8 @@ class InboxPositions:
         """Record the position of a command, to which the log gave the timestamp `arrived_at` (µs)."""
         if self.covers(position):
             return
+
+        # A notice gets the command's timestamp. No position may lie far ahead, or it would cover future records.
         time = min(position.time or arrived_at, arrived_at + _CLOCK_SKEW)
         # A broker's clock may go back, and the earlier records must stay covered.
         furthest = self.find(position.inbox, position.partition)

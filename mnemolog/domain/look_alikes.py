@@ -34,6 +34,7 @@ _OPENING = re.compile(
 )
 _CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)  # `</recalled`, or `<\/recalled` in JSON
 _TAG = re.compile(rf"<(?={_GAP}{_NAME})", re.IGNORECASE)  # only the `<` of `<recalled` or `<user_rules`
+# Only the `&lt;` of `&lt;recalled` or `&lt;/recalled`, and likewise for `user_rules`.
 _DEFUSED_TAG = re.compile(rf"&lt;(?={_GAP}(?:\\?/{_GAP})?{_NAME})", re.IGNORECASE)
 _TEXT_FIELDS = ("content", "text", "output", "stdout", "stderr", "source")
 _MAX_DEPTH = 16

@@ -23,7 +23,7 @@ _IDENTIFIER_KEY = re.compile(
 _TOOL_DATA_KEYS = frozenset({"arguments", "args", "input", "output", "result", "response"})
 """Below these, an `id` or a `type` is the tool's own data, such as a customer number or a blood type."""
 _FIELD_NAME = re.compile("[a-z_][A-Za-z_]*")  # such as `due_date` or `dueDate`, but not `Ann` or `4711`
-_JSON_START = re.compile(r'\s*+[{\["]')
+_JSON_START = re.compile(r'\s*+[{\["]')  # the start of an object, an array or a string
 
 
 def get_words(row: Mapping[str, Any]) -> str:

@@ -19,7 +19,7 @@ from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Name, Part, Payload, Target, dump_given
 from mnemolog.domain.values.streams import own_id, stream
 
-_URL = re.compile(r"(?ai:https?)://[^\s/?#]+\S*")
+_URL = re.compile(r"(?ai:https?)://[^\s/?#]+\S*")  # such as https://llm.example.com/v1
 
 
 def _check_url(text: str) -> str:
@@ -155,7 +155,7 @@ def evolve(reader: StateReader, state: SpaceState | None, fact: Fact, delta: Del
 
 
 def free(reader: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
-    """Release a deduplication key, unless another stream has it now: an earlier release may have been erased."""
+    """Free a deduplication key, unless another stream has it now: the fact that first freed it may be erased."""
     if key and reader.key(key) == own_id(fact.stream):
         delta.keys[key] = None
 

@@ -24,17 +24,22 @@ _TOKENS = (
     r"AGE-SECRET-KEY-1[A-Z0-9]{58}",
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
+# Up to eight options of a command, each perhaps with a value: ` -h db -u root`.
 _OPTIONS = r"(?: -[^\s|;&]{1,100}+(?: [^\s|;&-][^\s|;&]{0,100}+)?+){0,8}?"
+# A sign that a command logs in: `login`, ` -u ann` or ` --user=ann`.
 _LOGIN = r"(?:login|auth|pass(?:wd)?| (?:-[uU]|--user(?:name)?)[ =](?!-)[^\s|;&]{1,100}+)"
+# A group with six or more characters: all between two quotes, or else one word.
 _ARGUMENT = r"((?<=')[^'\n]{6,200}+(?=')|(?<=\")[^\"\n]{6,200}+(?=\")|[^\s\"'`]{6,}+)"
-_JUDGED_CHARACTERS = 200
+_JUDGED_CHARACTERS = 200  # `is_secret` sees only the start of a value
 
 
 def _is_given(value: str) -> bool:
+    """Tell whether a value is a real one, unlike `$TOKEN` or `<your key>`."""
     return not is_placeholder(value)
 
 
 def _is_chosen(value: str) -> bool:
+    """Tell whether the value after `-p` looks like a password, unlike `8080:80` or `/tmp/build`."""
     is_port_or_path = re.match(r"[\d.]+:", value) or is_location(value)
     return _is_given(value) and is_password_like(value) and " " not in value and not is_port_or_path
 
@@ -61,21 +66,22 @@ _SHAPES = (
     _Shape(
         r"[\w~.-]{15}",
         rf"((?<![\w-])|(?<=\\n)|(?<=/bot))({'|'.join(_TOKENS)})",
-        lambda token: "xxxxxxxx" not in token.lower(),
+        lambda token: "xxxxxxxx" not in token.lower(),  # not an example from a manual
     ),
-    _Shape("://", r"(://[^\s:/@]{0,100}:)([^\s/]{1,200})(?=@[\w\[$])"),
+    _Shape("://", r"(://[^\s:/@]{0,100}:)([^\s/]{1,200})(?=@[\w\[$])"),  # postgres://ann:PASSWORD@db
     # A password may have slashes. What begins with a number and a slash is a port and a path.
     _Shape("://", r"(://[^\s:/@]{0,100}:)(?!(?:\d{1,5}|(?i:port))/)([\w+][^\s@\"',]{5,200}+)(?=@[\w\[])"),
-    _Shape("://", r"(://)([\w-]{20,200}+)(?=@\w)", is_random),
-    _Shape("hooks", r"(hooks\.slack\.com/services/|/api/webhooks/\d{10,20}/)([\w/-]{20,})"),
+    _Shape("://", r"(://)([\w-]{20,200}+)(?=@\w)", is_random),  # https://TOKEN@github.com
+    _Shape("hooks", r"(hooks\.slack\.com/services/|/api/webhooks/\d{10,20}/)([\w/-]{20,})"),  # Slack and Discord
     _Shape(
-        "(?i)bearer|authorization",
+        "(?i)bearer|authorization",  # Bearer TOKEN, Authorization: Basic TOKEN
         r"((?i:\bbearer|authorization[\"']?: ?[\"']?(?:basic|token|bot)) +)([\w.+/=~|-]{15,}[\w+/=-])",
         lambda token: _is_given(token) and is_password_like(token),
     ),
+    # As in `curl -u ann:PASSWORD`.
     _Shape("curl ", r"(\bcurl (?:[^\s|;&]{1,200}+ ){0,12}?(?:-u|--user) [\"']?[\w.@-]{1,100}:)([^\s\"'`]{4,})"),
     _Shape(
-        "mysql|mariadb",
+        "mysql|mariadb",  # mysql -u root -pPASSWORD
         rf"(\b(?:mysql|mariadb)[a-z-]{{0,10}}{_OPTIONS} -p[\"']?)(?![\d.]{{1,20}}:\d)([^\s\"'`]{{4,}})",
     ),
     # `-p` may be a port, a path or a package. It is a password in a command that logs in, or that names a user, too.

@@ -7,7 +7,7 @@ import re
 from mnemolog.domain.masking.password_names import NAMES
 
 MASK = "[masked]"
-_SAMPLE_CHARACTERS = 64
+_SAMPLE_CHARACTERS = 64  # `is_random` judges only the start of a value
 _RANDOM_SHARE = 0.25
 """The share of unusual character pairs above which a value is random. Names have few; random text has half or more."""
 _CONSONANT = "[b-df-hj-np-tv-xz]"
@@ -16,27 +16,35 @@ _CLUSTERS = (
     "|r[cdfgklmnprstv]|s[chklmpqstw]|t[chlmprstw]|w[hnrs]|x[cpt]"
 )
 """The pairs of consonants that are common in English words."""
-_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"
+_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"  # punctuation that names do not have, unlike _ . : / -
+# The first character of a pair that words rarely have: `k7`, `7k`, the `xQ` of `xQ9`, or `zq`.
 _ODD_PAIR = (
     r"(?=[A-Za-z]\d|\d[A-Za-z]"
     r"|[a-z][A-Z](?![a-z]{2})|(?<![a-z])[a-z][A-Z]|[A-Z]{2}[a-z]"  # a change of case that begins no word
     rf"|(?![a-z][A-Z])(?i:(?!{_CLUSTERS}){_CONSONANT}{{2}}))."
 )
-_HEXADECIMAL = r"(?i:(?:0x)?[0-9a-f]{8}[0-9a-f-]{8,})"
+_HEXADECIMAL = r"(?i:(?:0x)?[0-9a-f]{8}[0-9a-f-]{8,})"  # 16 or more hex digits, perhaps with a UUID's dashes
+
+# A variable or a gap in a template, line by line:
+#   $DB_PASS  $env:KEY  $1  $(cat key)  %TOKEN%  %s
+#   ${DB_PASS}  ${DB_PASS:-x}  #{token}  {{ vault.key }}
+#   Bearer {token}  {config.key}  <your key>  [api key]
 _REFERENCE = (
     r"\$(?:[A-Z_][A-Z0-9_]*|[a-z_]+|[a-z]+(?:[A-Z][a-z]+)+|env:\w+|\d)(?:[/:.-].*)?|\$\([a-z]+(?: .*|\))?|%\w+%|%[svq]"
     r"|.*[$#]\{(?:[A-Z_]{2}[A-Z\d_]*|[a-z]{2}[\w.]*)(?:[}(].*|:?[-?=].*)?|.*\{\{(?: .*|[\w.]+(?:\}\}.*)?)?"
     r"|[\w :-]*\{[\w.]*\}|\{!*[a-z][A-Za-z_.]*(?:[}(].*)?|<[\w .'/-]+>?|\[[\w -]+\]*"
 )
-_OMISSION = r"\.\.\.|…|\*\*\*|•••|(?i:x{4})|[_-](?:\*|xxx)$"
+_OMISSION = r"\.\.\.|…|\*\*\*|•••|(?i:x{4})|[_-](?:\*|xxx)$"  # sk-..., ****, xxxx, ghp_*
+# A whole word within a value, as in `your-key-here` or `CHANGE_ME`.
 _EXAMPLE_WORD = (
     r"(?i)(?<![^\W_])(?:your\w*|example|sample|dummy|fake|placeholder|change(?:me|it)?|replace|insert|here|todo"
     r"|redacted)(?![^\W_])"
 )
+# A value that only names a secret: `password`, `my-api-key`.
 _ITS_OWN_NAME = r"(?i)(?:[a-z]+[ _.-])*(?:(?:api)?key|secret|token|pass(?:word|wd)?|pwd)s?(?:[ _.-][a-z]+)*\.?"
-_TRANSLATED_NAME = rf"(?:[^\W\d_]+ )?(?:{NAMES})"
+_TRANSLATED_NAME = rf"(?:[^\W\d_]+ )?(?:{NAMES})"  # the same in other languages: `mein passwort`
 _SWITCH = r"(?i)true|false|yes|no|on|off|null|nil|none|undefined|empty|unset|required|optional|string|(?:en|dis)abled"
-_LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"
+_LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"  # /run/secrets/db, ~/.ssh/key, C:\keys
 
 
 def is_placeholder(value: str) -> bool:

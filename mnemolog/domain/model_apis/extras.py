@@ -12,10 +12,12 @@ from typing import Any
 
 _MAX_DEPTH = 24
 _MAX_BYTES = 1_000_000
+# Base64 in three forms: a data URL, three or more wrapped lines, or one run of at least 256 characters.
 _ENCODED_BYTES = re.compile(
     r"data:[^,\s]{0,200};base64,.*|(?:[\w+/-]{60,}+\r?\n){3,}+[\w+/=-]*+\s*|[\w+/-]{256,}+=*", re.ASCII | re.DOTALL
 )
-# A program needs these to hand its model's reasoning back to the provider. LiteLLM puts signatures into call ids.
+# Searched in "<type of the object> <field name>", such as "thinking signature" or "tool_use id". A program needs these
+# fields to hand its model's reasoning back to the provider. LiteLLM puts signatures into call ids.
 _SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
@@ -23,6 +25,7 @@ def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that are not empty, as JSON without bytes. Beyond a megabyte, the largest are left out."""
     extras = {name: value for name, value in strip_bytes(fields).items() if value}
     sizes = {name: len(json.dumps([name, value], ensure_ascii=False).encode()) for name, value in extras.items()}
+
     room = _MAX_BYTES
     for name in sorted(sizes, key=sizes.__getitem__):
         if (room := room - sizes[name]) < 0:

@@ -1,6 +1,7 @@
 """Ids that contain their slot: UUIDv8 of 48 bits of milliseconds, a 12-bit slot and 62 bits made from a secret.
 
-The id alone determines the partition, because some requests contain nothing else to route by.
+A *slot* is one of 4,096 hash buckets. In `01a1b2c3-d4e5-82f6-9c0d-1e2f3a4b5c6d`, the first two groups are the time, and
+`2f6` is the slot. The id alone determines the partition, because some requests contain nothing else to route by.
 
 1. `slot_of` hashes length-prefixed parts, so ("a", "bc") and ("ab", "c") differ.
 2. `partition_of` is slot modulo N, where N is a power of two up to 4096.
@@ -22,8 +23,10 @@ _VARIANT = 0b10
 _RANDOM_BITS = 62
 _TIME_CHARACTERS = len("00000000-0000")
 _CANONICAL = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
+# The prefixes of `length_prefixed`, computed in advance, as bytes and as text.
 _LENGTHS = [size.to_bytes(4, "big") for size in range(512)]
 _ASCII_LENGTHS = ["\0\0\0" + chr(size) for size in range(128)]
+# For HMAC (RFC 2104): SHA-256's block size, and tables for `bytes.translate` that XOR a key with ipad and opad.
 _BLOCK_BYTES = 64
 _INNER, _OUTER = (bytes(byte ^ pad for byte in range(256)) for pad in (0x36, 0x5C))
 _COMMAND_NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "mnemolog/command")
@@ -37,6 +40,7 @@ def length_prefixed(parts: Sequence[str]) -> bytes:
             return text.encode()
     except IndexError:  # A part has 128 characters or more, so its length is no ASCII character.
         pass
+
     pieces: list[bytes] = []
     for part in parts:
         raw = part.encode()

@@ -9,12 +9,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
+# The key of the control record, which says up to where commands are decided if no fact does.
 CONTROL_KEY = "position"
 INBOX_HEADER = "inbox-positions"
 """The control record's header that says up to which inbox offsets the partition has received commands."""
 UNREADABLE_HEADER = "\udcff"
 """The placeholder for a header name that is not UTF-8. No valid name decodes to this value."""
 CLOCK_HEADER = "clock"
+# Any producer may write a command's headers and key, so longer numbers than these are ignored.
 _CLOCK_DIGITS = 17
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20
@@ -115,6 +117,7 @@ def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
 
     A record with the key or the headers of a fact is never a stray, however corrupt the rest of it is.
     """
+    # A fact's key is like `acme/memory/<id>@3`.
     stream, _, version = (key or b"").rpartition(b"@")
     if version.isdigit() and b"/" in stream:
         return False
