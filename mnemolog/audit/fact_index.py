@@ -62,6 +62,7 @@ class FactIndex:
         for name in names:
             if (slot := AuditSubject(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
                 continue
+
             partition = partition_of(slot, self.partitions)
             stream_list = fact_lists.of_stream(tenant, own_id(name))
             if "/" in name or self._store is None or await self._store.offsets(partition, stream_list, limit=1):
@@ -111,6 +112,7 @@ class FactIndex:
         return Selection(dict.fromkeys(range(self.partitions), _WHOLE_PARTITION))
 
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
+        """Select the union of these lists of offsets, whose names are given by partition."""
         if self._store is None:
             return Selection(dict.fromkeys(lists, _WHOLE_PARTITION))
 
@@ -166,6 +168,7 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
     records = list[FactRecord]()
     start = 0
     size = 0
+
     for first, last in _group_offsets(offsets):
         start = max(start, first)
         while start <= last and size < READ_BYTES:
@@ -175,6 +178,7 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
                 page = await log.facts(partition, start, last - start + 1)
             if not page:
                 return records
+
             matches = [record for record in page if record.offset in selected_offsets]
             records += matches
             size += sum(len(record.value or b"") for record in matches)

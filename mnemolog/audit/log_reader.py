@@ -115,6 +115,7 @@ async def read_until_explained(
         async for page in pages(log, partition, start, on_progress=on_progress):
             start = page[-1].offset + 1
             yield page
+
         gaps = missing()
         if not gaps or gaps & previous_gaps:
             return
@@ -141,7 +142,7 @@ class AuditSubject:
 
     stream: str | None = None
     tenant: str | None = None
-    owner: tuple[str, str, str] | None = None
+    owner: tuple[str, str, str] | None = None  # tenant, agent and user
     command: str | None = None
 
     def partitions(self, partitions: int) -> Sequence[int]:
@@ -176,6 +177,7 @@ class AuditSubject:
         """
         if record.key == CONTROL_KEY or record.value is None:
             return False
+
         headers = record.headers
         if self.stream is not None:
             name = headers["stream"]
@@ -184,6 +186,7 @@ class AuditSubject:
             # An erasure of several messages names them only in its value.
             erases_message = headers["ce_type"] == MessageErased.TYPE and message.encode() in record.value
             return is_same_stream or headers["ce_subject"] == message or erases_message
+
         if self.owner is not None:
             return headers["tenant"] == self.owner[0] and int(headers["slot"]) == self.slot
         return self.tenant is None or headers["tenant"] == self.tenant

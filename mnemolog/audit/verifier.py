@@ -3,6 +3,10 @@
 This one file is the whole verifier: it imports the standard library and `cryptography`, nothing of mnemolog, and may be
 copied anywhere. It follows docs/reference/formats.md, from which another can be written.
 
+Each record of the log, a *fact*, has a `version` in its stream (the facts of one entity) and an `ordinal` in its slot
+(one of 4,096 hash buckets). Its hash is its *link*. A stream's links form a hash chain, and a slot's a Merkle tree. A
+*head* has the size and root of every slot. An erasure keeps the links of the facts that it removes, in its list `took`.
+
     mnemolog-verify export FOLDER [--heads FOLDER --trust KEY]
     mnemolog-verify heads FOLDER --trust KEY
     mnemolog-verify receipt FILE --trust KEY [--heads FOLDER]
@@ -98,8 +102,8 @@ def check_signature(key: str, signature: str, message: bytes) -> None:
     try:
         Ed25519PublicKey.from_public_bytes(bytes.fromhex(key)).verify(bytes.fromhex(signature), message)
     except (InvalidSignature, ValueError) as error:
-        message_ = "the signature was not made by the key"
-        raise Refused(message_) from error
+        problem = "the signature was not made by the key"
+        raise Refused(problem) from error
 
 
 def signed(document: Mapping[str, Any]) -> bytes:
@@ -185,7 +189,7 @@ class Streams:
         link = link_of(headers, value)
         self._put(stream, slot, int(headers["version"]), int(headers["ordinal"]), link)
         self.chains[stream, int(headers["version"])] = headers["chain"]
-        if headers["ce_type"].split(".")[1] == "erased":
+        if headers["ce_type"].split(".")[1] == "erased":  # as in "memory.erased.v1"
             for erased_fact in json.loads(value)["body"]["took"]:
                 self._put(
                     stream,

@@ -49,8 +49,10 @@ class HidingReader:
     def __init__(self, log: Facts) -> None:
         """Wrap a log. Nothing is known until records are read through this object."""
         self._log = log
-        self._next_offsets: dict[int, int] = {}
+        self._next_offsets: dict[int, int] = {}  # by partition, how far this reader has come
+        # By stream and subject, who hid it. The stream's own id as the subject hides the whole stream.
         self._entries: dict[tuple[str, str], Attribution] = {}
+        # By tenant, agent and user: the ordinal below which their data is hidden, and who hid it.
         self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
 
     # ---- the port `Facts` --------------------------------------------------------------------------------------------
@@ -97,6 +99,7 @@ class HidingReader:
         for fact in facts:
             if isinstance(fact.payload, MemoryAdded | SessionCreated):
                 stream_fields[fact.stream] = _extract_fields(fact)
+
         hidden_facts = {}
         for fact in facts:
             if isinstance(fact.payload, Erased):
@@ -132,6 +135,7 @@ class HidingReader:
         kind = record.headers.get("ce_type", "")
         if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMING_TYPES):
             return
+
         headers = record.headers
         name = headers["stream"]
         entry = headers["ce_subject"]
@@ -139,11 +143,13 @@ class HidingReader:
         # An erasure in a group hides nothing further: the group's other messages stay readable.
         if kind_of(name) != _GROUP_KIND:
             self._entries.setdefault((name, entry), attribution)
+
         if kind == OwnerErased.TYPE:
             payload = decode_fact(record, linked=False).payload
             if isinstance(payload, OwnerErased):
                 owner = (headers["tenant"], payload.agent, payload.invoker)
                 ordinal_bound = payload.bound(int(headers["ordinal"]))
+                # Of several erasures of one owner, the one that hides most counts.
                 self._owners[owner] = max(
                     self._owners.get(owner, (0, attribution)), (ordinal_bound, attribution), key=_get_hidden_bound
                 )
@@ -155,7 +161,7 @@ class VisibilityFilter:
     def __init__(self, hiding: HidingReader) -> None:
         """`hiding` must have read the log to its end."""
         self._hiding = hiding
-        self._stream_fields: dict[str, Mapping[str, Any]] = {}
+        self._stream_fields: dict[str, Mapping[str, Any]] = {}  # by stream, from its first fact
 
     def __call__(self, record: FactRecord) -> bool:
         """Return whether readers may still see a fact."""
@@ -164,6 +170,7 @@ class VisibilityFilter:
             return True
         if kind in _NAMING_TYPES:
             return False
+
         fact = decode_fact(record, linked=False)
         if isinstance(fact.payload, MemoryAdded | SessionCreated):
             self._stream_fields[fact.stream] = _extract_fields(fact)

@@ -44,6 +44,7 @@ async def read_earlier_values(log: Facts, partitions: Sequence[int], tenant: str
 
     records = await collect_records(hiding, partitions, is_wanted)
     await hiding.caught_up(partitions)
+
     earlier_values: Earlier = {}
     for key, replaced in _find_replaced_values(records, hiding):
         earlier_values.setdefault(key, []).append(replaced)
@@ -59,10 +60,12 @@ def _find_replaced_values(
     """
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = hiding.among(facts)
+    # By id and subject, the fields as the writes so far have left them.
     latest_fields: dict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     for fact in sorted(facts, key=lambda fact: fact.ordinal):
         if not isinstance(fact.payload, _WRITE_PAYLOADS) or fact_key(fact.stream, fact.version) in hidden:
             continue
+
         key = (own_id(fact.stream), fact.subject)
         fields = dump_payload(fact)
         before = latest_fields[key]

@@ -62,7 +62,7 @@ class HistoryEntry:
     slot: int
     ordinal: int
     subject: str
-    what: str
+    what: str  # the fact's short type, such as "memory-added", or else "erased-fact"
     position: str | None
     time: int | None
     actor: str | None

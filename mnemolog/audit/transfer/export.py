@@ -8,6 +8,8 @@
 3. `manifest.json` is written last: without it, the export was interrupted. It has the filters, counts by type, the
    SHA-256 of the lines, and each slot's fact count and root (`heads`), against which a complete export is verified.
 4. If an inbox has delivered to the log, a complete export has `inbox-positions.txt`, with a line for each partition.
+
+A fact's *source* is the position of its command, and its *ordinal* is its number in its slot.
 """
 
 from __future__ import annotations
@@ -116,6 +118,7 @@ async def export(
             is_visible = VisibilityFilter(hiding)
             # `is_visible` comes first, because it must see every record to learn each stream's owner.
             is_exported = lambda record: is_visible(record) and predicate(record)  # noqa: E731 -- it replaces the default
+
         if not await _write_facts(log, extent, folder / FACTS, manifest, is_exported):
             return None
         if manifest.whole and any(extent.inbox_positions):
@@ -164,6 +167,7 @@ async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: Expo
             fact_count += 1
             if predicate(record):
                 write_fact(record)
+
     manifest.epoch = extent.epoch
     if manifest.whole:
         heads = sorted(extent.heads.items())
@@ -255,14 +259,16 @@ async def merge_partitions(
     sources: Mapping[int, AsyncIterator[PlacedFact]],
 ) -> AsyncIterator[FactRecord]:
     """Yield the facts of several partitions by source, then slot: the same order for any number of partitions."""
-    heads: list[PlacedFact] = []
+    # A heap with the next fact of each partition. `async for … break` takes one fact, if there is any.
+    next_facts: list[PlacedFact] = []
     for source in sources.values():
         async for first in source:
-            heapq.heappush(heads, first)
+            heapq.heappush(next_facts, first)
             break
-    while heads:
-        *_, partition, record = heapq.heappop(heads)
+
+    while next_facts:
+        *_, partition, record = heapq.heappop(next_facts)
         yield record
         async for following in sources[partition]:
-            heapq.heappush(heads, following)
+            heapq.heappush(next_facts, following)
             break

@@ -2,6 +2,9 @@
 
 A backup may have the statement, but not the later request. The list has no texts, so it cannot bring the request back.
 A restore instead does what erasing it would have done: it records the verdicts, and retires the memories.
+
+A *verdict* marks a message as "forgotten", "outdated" or "closed" to learning. A *retraction* is the memory that is
+learned from a request such as "forget my address". `domain/aggregates/verdicts.py` has the rules.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@
 
 The check needs one pass, a page at a time. Memory holds the keys of erased facts, and the links behind gaps that are
 not yet explained.
+
+A *link* is a fact's salted hash. A fact's *version* is its number in its stream, its *ordinal* its number in its slot,
+and its *source* the position of its command.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class _Stream:
     """
 
     chain: bytes
-    next: int = 0
+    next: int = 0  # the first version that is not in `chain`
     last: str = ""
     """The "ce_time" of the last fact. These texts sort like the times that they stand for."""
     waiting: dict[int, tuple[bytes, str]] = field(default_factory=dict)
@@ -188,6 +191,7 @@ class ChainCheck:
         """
         headers = record.headers
         sealed = _get_sealed_headers(headers)
+        # In the order of `SEALED`, the headers that the link covers.
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed
         version = int(version_text)
         slot = int(slot_text)

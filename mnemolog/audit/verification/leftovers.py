@@ -41,7 +41,7 @@ class LeftoverCheck:
         self._state = state
         self._begun: dict[str, tuple[bytes, float]] = {}
         """By an erasure's id: its owner's hash, and the ordinal below which it erases, if it was given one."""
-        self._whole_space_command = ""
+        self._whole_space_command = ""  # the id of the last command that may erase a space with its sessions
         self._finished: dict[bytes, tuple[float, str]] = {}
         """By the hash of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
 
@@ -68,6 +68,8 @@ class LeftoverCheck:
             case OwnerErased(agent=agent, invoker=invoker) as erasure:
                 hashed = hash_owner(self._state, fact.tenant, agent, invoker)
                 self._begun[own_id(fact.stream)[_TIMELESS]] = hashed, erasure.bound(fact.ordinal)
+
+            # The closing fact erases the `OwnerErased` that hid the data, so `hiding` has that fact's ordinal.
             case OwnerClosed(took=[hiding, *_]) if begun := self._begun.pop(own_id(fact.stream)[_TIMELESS], None):
                 self._record_finished(begun[0], min(begun[1], hiding.ordinal), fact)
             case SpaceErased(ended=True) if fact.command == self._whole_space_command:
@@ -76,6 +78,7 @@ class LeftoverCheck:
                 pass
 
     def _record_finished(self, hashed: bytes, below: float, closing: Fact) -> None:
+        """Record a finished erasure. Of several for one owner, the one with the highest bound counts."""
         self._finished[hashed] = max(self._finished.get(hashed, (0, "")), (below, closing.stream))
 
     def describe_leftovers(self) -> Iterator[str]:

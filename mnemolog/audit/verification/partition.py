@@ -40,9 +40,9 @@ class PartitionReport:
     partition: int
     found: Differences = field(default_factory=Differences)
     facts: int = 0
-    derived: int = 0
-    folded: int = 0
-    rows: int | None = None
+    derived: int = 0  # the facts that their commands gave again, byte for byte
+    folded: int = 0  # the facts that were applied without that check
+    rows: int | None = None  # the rows of the views that were compared; None if the views were not
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
     strays: Sequence[int] = ()
 
@@ -130,9 +130,9 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
 
     async def attempt() -> tuple[PartitionReport, FoldedViews] | None:
         start = await log.end(partition)
-        report, folded, sound = await _verify_once(log, partition, check)
-        doubtful = sound and report.found.count and await _was_erased_since(log, partition, start)
-        return None if doubtful else (report, folded)
+        report, folded, has_sound_chains = await _verify_once(log, partition, check)
+        may_be_disturbed = has_sound_chains and report.found.count and await _was_erased_since(log, partition, start)
+        return None if may_be_disturbed else (report, folded)
 
     return await retry_if_disturbed(attempt)
 
@@ -144,6 +144,7 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
     """
     if check.apart is not None:
         return await _verify_in_parallel(log, partition, check, check.apart)
+
     report, summary = await walk_chains(log, partition, check)
     folded = FoldedViews(check.project)
     if report.found.count:

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Iterator, MutableMapping
 from typing import TypeVar
 
-IN_MEMORY = 5_000
+IN_MEMORY = 5_000  # the most entries that stay in memory
 _V = TypeVar("_V")
 
 
@@ -20,7 +20,7 @@ class SpillingDict(MutableMapping[str, _V]):
 
     def __init__(self) -> None:
         """Start empty, and without a file."""
-        self._recent: dict[str, _V] = {}
+        self._recent: dict[str, _V] = {}  # these override the file's entries
         self._file: sqlite3.Connection | None = None
 
     def __getitem__(self, key: str) -> _V:
@@ -42,7 +42,7 @@ class SpillingDict(MutableMapping[str, _V]):
         """Delete an entry in both places."""
         stored = self._file is not None and self._file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
         if key in self._recent or not stored:
-            del self._recent[key]
+            del self._recent[key]  # raises KeyError if neither has it
 
     def __iter__(self) -> Iterator[str]:
         """Yield the keys, in any order."""
@@ -57,10 +57,12 @@ class SpillingDict(MutableMapping[str, _V]):
         return int(self._spill().execute("SELECT count(*) FROM entries").fetchone()[0])
 
     def _spill(self) -> sqlite3.Connection:
+        """Move all entries to the file, which is created at first use, and return its connection."""
         if self._file is None:
             self._file = sqlite3.connect("", check_same_thread=False)
             weakref.finalize(self, self._file.close)
             self._file.executescript("PRAGMA journal_mode=OFF; CREATE TABLE entries (key TEXT PRIMARY KEY, value BLOB)")
+
         entries = ((key, pickle.dumps(value)) for key, value in self._recent.items())
         self._file.executemany("INSERT OR REPLACE INTO entries VALUES (?, ?)", entries)
         self._recent.clear()

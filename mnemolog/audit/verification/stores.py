@@ -6,6 +6,8 @@ simple implementation that uses no store: code must not check itself.
 Each readable memory must have exactly one vector, made from its newest text, and any other vector must belong to a
 message. An index may lag, and others write at the same time. So changes after the checkpoint of the index, or after the
 fold, do not count as differences.
+
+A row's *places* say which sorted indexes list it, and with what score. A *point* is an entry of the vector index.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ class FoldedViews:
         """By row key, then by family of indexes: the index that lists the row, and its score there."""
         self.dropped: MutableMapping[str, int] = mapping()
         """By key of a dropped row, the offset of the fact that dropped it."""
-        self.offset = 0
+        self.offset = 0  # of the next record to fold
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""
