@@ -32,8 +32,8 @@ class ErasedPoints:
     def __init__(self, log: KafkaLog, index: QdrantDump, partitions: int) -> None:
         self._log = log
         self._index = index
-        self._offsets = [0] * partitions
-        self._erased_at: dict[str, int] = {}
+        self._offsets = [0] * partitions  # by partition, the next fact to read
+        self._erased_at: dict[str, int] = {}  # by id of a point that may still be stored, when it was erased (µs)
 
     @classmethod
     def connect(cls, settings: Settings, role: str) -> Self:
@@ -60,6 +60,7 @@ class ErasedPoints:
         return NotPurged(VECTORS, len(self._erased_at), min(self._erased_at.values(), default=None))
 
     async def _read_removals(self, partition: int) -> None:
+        """Add to `_erased_at` the removals that neither the index nor an earlier check has seen."""
         offset = max(self._offsets[partition], await self._index.checkpoint(partition) or 0)
         end = await self._log.end(partition)
         for _ in range(_PAGES_AT_ONCE):

@@ -45,7 +45,7 @@ class MessageFeeds:
         self._feeds: dict[int, MessageFeed] = {}
         self._is_prepared = False
         self._preparing = asyncio.Lock()
-        self._trouble = ""
+        self._trouble = ""  # the last error, so that it is logged once
 
     async def prepare(self) -> bool:
         """Settle where the feeds begin in an earlier release's collection; return whether they can start.
@@ -68,7 +68,7 @@ class MessageFeeds:
     async def run(self, condition: PartitionHealth) -> None:
         """Embed a partition's messages until cancelled. `condition` tells how far its indexer is."""
         if not self._settings.embeds_all_messages():
-            await asyncio.Future()
+            await asyncio.Future()  # Wait until cancelled: returning would end the partition's indexer, too.
         while not await self.prepare():  # noqa: ASYNC110 -- no event signals a repair
             await asyncio.sleep(_RETRY_SECONDS)
 

@@ -26,15 +26,16 @@ _TIMEOUT_SECONDS = 4
 async def open_redis_probe(settings: Settings) -> AsyncIterator[Probe]:
     """Provide a probe of each partition's node, and of the nodes that all partitions need."""
     app = app_name(settings)
-    partitions = {PartitionKeys(app, "probe", p).checkpoint: p for p in range(settings.partitions)}
-    partitions[name_drop_flag(app)] = SHARED
-    wire = RedisTransport(redis(settings), _TIMEOUT_SECONDS)
+    # In a Redis Cluster, a key decides the node. So one key of each partition is probed, and one that they share.
+    partition_by_key = {PartitionKeys(app, "probe", p).checkpoint: p for p in range(settings.partitions)}
+    partition_by_key[name_drop_flag(app)] = SHARED
+    transport = RedisTransport(redis(settings), _TIMEOUT_SECONDS)
 
     async def probe() -> Mapping[int, str]:
-        errors = await find_unreachable(wire, partitions)
-        unreachable = {partitions[key]: error for key, error in errors.items()}
+        errors = await find_unreachable(transport, partition_by_key)
+        unreachable = {partition_by_key[key]: error for key, error in errors.items()}
         try:
-            await wire.ask(("PING",))  # The configured node may have no partition, but it names the others.
+            await transport.ask(("PING",))  # The configured node may have no partition, but it names the others.
         except Unavailable as error:
             unreachable[SHARED] = str(error)
         return unreachable
@@ -42,7 +43,7 @@ async def open_redis_probe(settings: Settings) -> AsyncIterator[Probe]:
     try:
         yield probe
     finally:
-        await wire.close()
+        await transport.close()
 
 
 @asynccontextmanager

@@ -36,6 +36,7 @@ class Letter(NamedTuple):
 
 async def find_senders(cluster: Cluster, letters: list[Letter]) -> dict[Letter, Sender]:
     """Return the senders of the records that are still kept. A topic that cannot be read is logged and skipped."""
+    # By topic, partition and letter: the offset of the rejected record.
     places: dict[str, dict[int, dict[Letter, int]]] = defaultdict(lambda: defaultdict(dict))
     for letter in letters:
         place = _PLACE.fullmatch(letter.key)

@@ -20,7 +20,7 @@ from mnemolog.domain.values.records import READ_BYTES, UNREADABLE_HEADER
 
 _LENGTH = slice(8, 12)
 """The position of the length field in a batch's header."""
-_RECORD_COUNT = slice(57, 61)
+_RECORD_COUNT = slice(57, 61)  # the position of the number of records
 
 
 class TolerantRecords:
@@ -53,7 +53,7 @@ class TolerantRecords:
 class _TolerantBatch:
     """A batch that is unpacked by the client's compiled code, and once more in Python if that fails."""
 
-    is_control_batch = False
+    is_control_batch = False  # so that an emptied marker passes as a batch without records (rule 3)
 
     def __init__(self, batch: Any, packed: memoryview, count_bytes: Callable[[int], None]) -> None:
         self._batch = batch

@@ -24,7 +24,7 @@ from mnemolog.domain.values.records import (
 )
 from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 
-_MICROSECONDS = 1_000
+_MICROSECONDS = 1_000  # in a millisecond
 _HEADER_BYTES = 1 << 20
 """The length at which a command's header is truncated. Its id is repeated in the outcome, which must fit a record."""
 

@@ -42,10 +42,10 @@ def checkpoint_wal(database: sqlite3.Connection, locking: sqlite3.Connection) ->
     """
     locking.execute("BEGIN IMMEDIATE")
     try:
-        (busy, pages, folded) = database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
+        (busy, wal_pages, copied_pages) = database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     finally:
         locking.execute("ROLLBACK")
-    return not busy and pages == folded
+    return not busy and wal_pages == copied_pages
 
 
 def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
@@ -61,6 +61,7 @@ def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Conne
         return True
     if not checkpoint_wal(database, locking):
         return False
+
     database.execute("PRAGMA journal_size_limit=0")
     try:
         database.execute(commit)
@@ -97,7 +98,7 @@ class CheckpointThread:
         self._rows = 0
         self._due = threading.Event()
         self._stopping = False
-        self._connections: list[sqlite3.Connection] = []
+        self._connections: list[sqlite3.Connection] = []  # one to checkpoint, and one to hold the write lock
         self._thread = threading.Thread(target=self._run, name="mnemolog-folding")
 
     def start(self) -> None:
@@ -149,7 +150,7 @@ class CheckpointThread:
             checkpoint_wal(database, locking)
             return
         database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-        for descriptor in open_on(self._path):
+        for descriptor in open_on(self._path):  # Any one descriptor flushes the whole file.
             os.fsync(descriptor)
             break
 

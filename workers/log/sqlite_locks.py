@@ -60,6 +60,7 @@ class GuardedConnection(sqlite3.Connection):
 
     alone = False
     """Whether no other connection writes to the file."""
+    # The file's path, its device and inode, and its entry in the registry.
     _guarded: tuple[Path, tuple[int, int], _OpenDatabase] | None = None
 
     def guard(self, path: Path) -> None:
@@ -115,7 +116,7 @@ def _unlock(database: _OpenDatabase) -> None:
         import fcntl
 
         with suppress(OSError):
-            _set_lock(descriptor, fcntl.F_UNLCK, 0, 0)
+            _set_lock(descriptor, fcntl.F_UNLCK, 0, 0)  # A length of 0 covers the whole file.
 
 
 def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:

@@ -16,9 +16,10 @@ from mnemolog.domain.values.given_packing import unpack_given
 
 REMEDY = "recover the data folder with `mnemolog repair`, or restore it from a backup"
 """The advice in every error about a damaged folder."""
-_PACKED = b"\x01"
+_PACKED = b"\x01"  # the first byte of a compressed value; plain JSON begins with "{"
 _WINDOW = -11
 """Deflate without a header, looking back 2 KiB."""
+# Preset dictionaries for deflate: fragments that most headers, and most outcomes, contain.
 _HEADERS = (
     b'","rules":"21062be71db69a4a97b389544e8cf491943022e4802bfc328f2f6718d84ecb99","ce_specversion"'  # the default
     b'memory.add-memory.v1session.append-events.v1message.add-messages.v1","tenant":"local","actor":"anonymous"}'

@@ -16,6 +16,8 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
+# `slack` has one row. `erased` counts the erasing transactions, and `blanked` is that count at the last rewrite. They
+# start unequal, so a file is rewritten once after it gets the table.
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS slack (one INTEGER PRIMARY KEY CHECK (one = 1), erased INTEGER, blanked INTEGER,
     looks INTEGER);
@@ -27,7 +29,7 @@ ERASED = "UPDATE slack SET erased = erased + 1"
 LOOKED = "UPDATE slack SET looks = looks + 1"
 """A no-op update, for a commit that must change something."""
 DATABASE, VECTORS = "database", "vectors"
-_BYTES_A_SECOND = 40_000_000
+_BYTES_A_SECOND = 40_000_000  # the assumed speed of a rewrite
 
 
 def needs_rewrite(database: sqlite3.Connection) -> bool:
@@ -49,6 +51,7 @@ def write_watermark(database: sqlite3.Connection, place: str, below: int) -> Non
 
 def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -> list[str]:
     """Return the keys of the facts that were erased since a place was last scrubbed."""
+    # Only a tombstone has neither a stream nor a value. The column "offset" counts from 1, hence `>`.
     sql = 'SELECT key FROM facts WHERE stream IS NULL AND "offset" > ? AND value IS NULL LIMIT ?'
     return [key for (key,) in database.execute(sql, (read_watermark(database, place), limit))]
 

@@ -24,13 +24,13 @@ class CommandIntake:
     """Admits one partition's commands; `holes` counts the offsets that were skipped."""
 
     holes: int = 0
-    _sought: int = -1
+    _sought: int = -1  # the offset after the gap that the last read has shown (rule 3)
 
     def admit(self, following: int, first: int, records: Sequence[CommandRecord]) -> list[CommandRecord] | None:
         """Return the records to decide now; None if the log must be read again from `following`.
 
-        `first` is the lowest offset that the log still has. A gap in the offsets is skipped only if a second read shows
-        it again. Raises Corrupt if commands were lost unread.
+        `following` is the position, and `first` the lowest offset that the log still has. A gap in the offsets is
+        skipped only if a second read shows it again. Raises Corrupt if commands were lost unread.
         """
         if first > following:
             raise lost_commands(first, following)

@@ -46,8 +46,8 @@ class Standby:
         self._partitions = partitions
         self._on_page = on_page
         self._state: State | None = None
-        self._last_record: FactRecord | None = None
-        self._reached_end = -1
+        self._last_record: FactRecord | None = None  # the last one folded (rule 2)
+        self._reached_end = -1  # the log's end when everything was last folded; -1 makes the next round read
         self._folded_at = time.monotonic()
         self.has_failed_to_save = False
 
@@ -87,7 +87,7 @@ class Standby:
     async def hand_over(self) -> State:
         """Hand the state to a sequencer that has taken the partition. Later calls load it from the snapshot."""
         await self._log.end(self._partition)  # Reads reach an end that the log has returned.
-        await self._read_from_last_record(1)
+        await self._read_from_last_record(1)  # drops the state if its last record is gone
         state = await self._load_state()
         self._state = self._last_record = None
         self._reached_end = -1

@@ -6,6 +6,9 @@
 3. The state contains no caller's text. Where decisions only compare texts, it has a keyed hash: a 16-byte HMAC under a
    random key of the snapshot. Only the cache of hashes holds names, in memory and until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
+
+An *acceptance* is the idempotency window's entry for an accepted command. An *ordinal* is a fact's number in its slot.
+An *owner* is any hash under which streams are listed, such as that of an agent and user, a key or a space.
 """
 
 from __future__ import annotations
@@ -183,7 +186,7 @@ class State:
             **self._snapshot.acceptances(source_commands),
         }
 
-    # ---- Seen --------------------------------------------------------------------------------------------------------
+    # ---- StateReader -------------------------------------------------------------------------------------------------
 
     def hash(self, *parts: str) -> bytes:
         """Return the 16-byte keyed hash that represents a caller's text in the state."""
@@ -339,6 +342,7 @@ class State:
         above = self._erased_up_to.get(listing_key, -1)
         unchanged_rows: list[_Row] = []
         is_in_erased_prefix = True
+
         while True:
             count = max(limit - len(unchanged_rows), _MIN_FETCH_ROWS)
             rows = fetch(count, above)

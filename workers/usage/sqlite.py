@@ -28,10 +28,12 @@ CREATE INDEX IF NOT EXISTS usage_owner ON usage (tenant, invoker, agent) WHERE i
 CREATE INDEX IF NOT EXISTS usage_stream ON usage (stream) WHERE stream IS NOT NULL;
 CREATE TABLE IF NOT EXISTS last_uses (tenant TEXT, actor TEXT, at INTEGER, PRIMARY KEY (tenant, actor)) WITHOUT ROWID;
 """
+# SQL for "the record has search queries", and for the slot, which is three hex digits of the id in its key.
 _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
 """Created at the first redaction, so that an older file can still be read on a read-only disk."""
+# Takes a JSON array of the users to leave alone, who are under a legal hold.
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
