@@ -78,7 +78,7 @@ class FolderDeployment:
         from mnemolog.projections.stores.sqlite_dump import SqliteDump
 
         folder = require_folder(self._settings)
-        await (await open_views(folder)).close()
+        await (await open_views(folder)).close()  # Opening them upgrades them, or lets them catch up.
         connection = folder.connection()
         try:
             yield SqliteDump(connection)

@@ -32,7 +32,7 @@ class PendingCommand(NamedTuple):
 
     record: CommandRecord
     loop: asyncio.AbstractEventLoop
-    appended: asyncio.Future[int] | None
+    appended: asyncio.Future[int] | None  # None if the caller needs no offset
     outcome: asyncio.Future[Outcome]
 
 
@@ -73,7 +73,7 @@ class PendingCallers:
 
     def __init__(self) -> None:
         """Nobody waits yet."""
-        self._waiting: dict[str, deque[PendingCommand]] = {}
+        self._waiting: dict[str, deque[PendingCommand]] = {}  # by command id
 
     def add(self, commands: Iterable[PendingCommand]) -> None:
         """Add callers."""
@@ -107,6 +107,7 @@ _PROPOSALS_ALONE, BESIDE = 50, 3
 """Proposals per round, without and with active writers. With 15 instead of 3, users waited three times as long."""
 _WRITING_SECONDS = 1.0
 """Seconds after a user's last command during which users count as writing."""
+# Rule 2: after a round of at least this many commands, the next one waits for more, in pauses of this length.
 _CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
 
@@ -117,7 +118,7 @@ class PendingQueue:
         """Start empty."""
         self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
         self._proposals: deque[PendingCommand] = deque()
-        self._expected_commands = 0
+        self._expected_commands = 0  # the size of the last round, if it was large enough for rule 2
         self._last_write_at = 0.0
 
     def put(self, command: PendingCommand) -> None:
@@ -147,9 +148,11 @@ class PendingQueue:
                 self._wait_for_more()
             while len(batch) < _BATCH_COMMANDS:
                 _add_command(batch, self._commands.get_nowait())
+
         self._expected_commands = len(batch) if len(batch) >= _CROWD_COMMANDS else 0
         if batch:
             self._last_write_at = time.monotonic()
+
         proposal_limit = BESIDE if self.users_write else _PROPOSALS_ALONE
         return batch + [self._proposals.popleft() for _ in range(min(proposal_limit, len(self._proposals)))]
 

@@ -4,6 +4,8 @@
    for each tenant and actor that it sends commands for.
 2. A grant is renewed after half of its lifetime.
 3. Without the authority's key, a command that must be signed is refused here, naming the missing setting.
+
+A *grant* is a certificate by which the deployment's *authority*, a key, binds a public key to a tenant and an actor.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ class Signatory:
         self._clock = clock
         self._authority = authority(settings)
         self._own_key: SigningKey | None = None
+        # By tenant and actor: a grant, and when to renew it (µs).
         self._grants: dict[tuple[str, str], tuple[str, int]] = {}
 
     def ready(self) -> None:
@@ -79,6 +82,7 @@ class Signatory:
         actor = headers["actor"]
         if not self._rules.must_sign(tenant):
             return {}
+
         signed_at = self._clock()
         grant, renew_at = self._grants.get((tenant, actor), ("", 0))
         if signed_at >= renew_at:

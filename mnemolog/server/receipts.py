@@ -51,6 +51,7 @@ class ErasureReceipts:
         self._inspector = Inspector(
             deployment,
             count_rows,
+            # The first index is the current one. If this process has it open, it is searched through `own_index`.
             lambda: deployment.all_vectors()[0 if own_index is None else 1 :],
             None if own_index is None else own_index.find_stored,
             FactIndex(store, deployment.partitions),

@@ -46,11 +46,13 @@ def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
     chosen_hash = b""
     with suppress(OSError):
         chosen_hash = choice_file.read_bytes()
+
     if len(tenants) == 1:
         tenant = tenants[0]
     else:
         earlier = (name for name in (*tenants, LOCAL, DEFAULT) if _hash_name(name) == chosen_hash)
         tenant = next(earlier, LOCAL if tenants else first)
+
     if _hash_name(tenant) != chosen_hash:
         # A folder that cannot be written must still be readable, so the choice may go unrecorded.
         with suppress(OSError):

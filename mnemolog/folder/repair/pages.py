@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, NamedTuple
 
 _MAGIC = b"SQLite format 3\0"
 _DEFAULT_PAGE_BYTES = 4_096
-_PAGE_SIZES = {1 << power for power in range(9, 16)}
+_PAGE_SIZES = {1 << power for power in range(9, 16)}  # 512 to 32,768 bytes
 _FILE_HEADER_BYTES, _WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 100, 32, 24
 _BIG_ENDIAN_WAL = b"\x37\x7f\x06\x83"
 _INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF = 2, 5, 10, 13
@@ -27,7 +27,7 @@ _CONSTANTS = {0: None, 8: 0, 9: 1}
 """The serial types that are themselves the value, and take no bytes."""
 _FIRST_BLOB_TYPE = 12
 """From here on, even serial types are blobs and odd ones are texts, of `(type - 12) // 2` bytes."""
-_MORE_BYTES = 0x80
+_MORE_BYTES = 0x80  # the bit that is set in each byte of a varint but the last
 _UNREADABLE = (ValueError, IndexError, struct.error)
 SCHEMA = "sqlite_master"
 
@@ -56,7 +56,7 @@ class PageFile:
         self.damage = FileDamage()
 
         header = _read_at(database, 0, _FILE_HEADER_BYTES)
-        size = int.from_bytes(header[16:18])
+        size = int.from_bytes(header[16:18])  # the page size
         self.page_bytes = size if header.startswith(_MAGIC) and size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
         self.page_count = math.ceil(database.seek(0, os.SEEK_END) / self.page_bytes)
         self._frames: dict[int, int | None] = {}
@@ -189,6 +189,7 @@ class RecordReader:
             trunk = int.from_bytes(header[32:36]) if header.startswith(_MAGIC) else 0
             while trunk and trunk not in self._visited:
                 page = self._file.read(trunk)
+                # A trunk page of the free list has the next trunk's number, a count, and that many free pages' numbers.
                 next_trunk, count = struct.unpack_from(">II", page)
                 self._visited.update((trunk, *struct.unpack_from(f">{count}I", page, 8)))
                 trunk = next_trunk
@@ -200,11 +201,15 @@ class _TreePage:
     def __init__(self, file: PageFile, number: int) -> None:
         self._file = file
         self._page = file.read(number)
-        self._header = _FILE_HEADER_BYTES if number == 1 else 0
+        self._header = _FILE_HEADER_BYTES if number == 1 else 0  # where the page's own header starts
+
+        # That header has the page's type in byte 0, and its number of cells in bytes 3 and 4.
         self._kind, count = struct.unpack_from(">BxxH", self._page, self._header)
         if self._kind not in {_INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF}:
             message = f"page {number} is not part of a tree"
             raise ValueError(message)
+
+        # The cells' offsets follow the header, which an interior page extends by its rightmost child's number.
         self._is_leaf = self._kind in {_INDEX_LEAF, _TABLE_LEAF}
         self._cells = struct.unpack_from(f">{count}H", self._page, self._header + (8 if self._is_leaf else 12))
 
@@ -294,6 +299,7 @@ def _read_varint(data: bytes, start: int) -> tuple[int, int]:
 
 
 def _compute_checksum(data: bytes, previous_checksum: bytes, order: str) -> bytes:
+    """Continue the WAL's checksum over `data`. `order` is the byte order of its words, "<" or ">"."""
     first, second = struct.unpack(">II", previous_checksum)
     for even, odd in struct.iter_unpack(f"{order}II", data):
         first = (first + even + second) & 0xFFFF_FFFF

@@ -2,6 +2,9 @@
 
 A program gets the same responses as from a server. The operator gets complete results and the real cause of an error,
 and may also append commands that are already encoded and signed.
+
+An error's body is `{"reason": "not-found", "detail": "…", "fields": …}` if it comes from a use case, and otherwise
+`{"kind": "corrupt", "detail": "…"}`.
 """
 
 from __future__ import annotations

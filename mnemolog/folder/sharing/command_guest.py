@@ -33,6 +33,7 @@ class CommandGuest:
         """Open the folder, and create it if necessary. Raises FolderInUse, Unavailable, Corrupt."""
         self._path = settings.data
         self._encode = Signatory(settings).encode
+        # If this process becomes the holder, it loads no model, learns nothing, and ends with the command.
         as_holder = replace(settings, data=settings.data.resolve(), model="", extract_url="", linger=0)
         self._lease = FolderLease(as_holder, Caller({"usage": settings.usage}, actor=OPERATOR), _HOLDER_TIMEOUT_SECONDS)
 
@@ -75,6 +76,7 @@ class CommandGuest:
         except UnicodeEncodeError:
             message = "a name on the command line is not UTF-8; check the encoding of your terminal or script"
             raise BadConfiguration(message) from None
+
         call = Call(operation, tenant, str(uuid.uuid4()) if key is None else key, body, on_progress=on_progress)
         result = require_result(await self._lease.asend(call))
         model = find_signature(operation).result

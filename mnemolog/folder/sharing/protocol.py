@@ -5,6 +5,10 @@
    or listen there after the holder was killed.
 3. A connection carries one call at a time. The holder sends empty frames while it works, so a guest can tell a long
    call from a suspended process.
+
+The *holder* is the process that has the folder's lock, and a *guest* is any other that uses the folder. After the
+proofs, the holder sends a `Greeting`. It answers each `Call` with any number of `{}` and `{"progress": […]}` frames,
+and then a `HolderReply`.
 """
 
 from __future__ import annotations
@@ -43,8 +47,8 @@ RECORD_READS = "folder.record_reads"
 
 PROGRAM_ACTOR = "anonymous"
 HEARTBEAT_SECONDS = 0.5
-_PROTOCOL = 2
-_SIZES = struct.Struct("!IQ")
+_PROTOCOL = 2  # part of `get_version`, so processes with different numbers refuse each other
+_SIZES = struct.Struct("!IQ")  # begins each frame: the bytes of its header, and of its body
 _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
