@@ -120,7 +120,7 @@ def _open_bar(messages: int) -> Iterator[Callable[[int], None]]:
         return
     from mnemolog.process.progress_bar import ProgressBar
 
-    with ProgressBar() as bar:
+    with ProgressBar(at_once=True) as bar:
         yield lambda done: bar.update("learning from messages", done, messages)
 
 

@@ -45,7 +45,7 @@ def apply_with_progress(
 
     bounds = [conditions.get("answers_since"), *times[part_size::part_size], conditions.get("answers_until")]
     parts: list[Undone] = []
-    with ProgressBar() as bar:
+    with ProgressBar(at_once=True) as bar:
         bar.update("answers", 0, len(times))
         for since, until in pairwise(bounds):
             preview = preview_undo(**{**conditions, "answers_since": since, "answers_until": until})

@@ -13,8 +13,12 @@ _REPORT_SECONDS = 5.0
 class ProgressBar:
     """Shows one line for each step, on standard error. `update` may be called often."""
 
-    def __init__(self, *, terminal_only: bool = False) -> None:
-        """`terminal_only` is for scheduled jobs, whose standard error should have nothing but failures."""
+    def __init__(self, *, terminal_only: bool = False, at_once: bool = False) -> None:
+        """In a pipe, the first seconds are silent, so that short work prints nothing.
+
+        - `terminal_only` is for scheduled jobs, whose standard error should have nothing but failures.
+        - `at_once` skips that silence, for work that is usually long.
+        """
         # Imported late, because a program that only opens a folder imports this module, too.
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
@@ -25,6 +29,7 @@ class ProgressBar:
         self._progress = Progress(*columns, console=self._console, transient=True)
         self._tasks: dict[str, TaskID] = {}
         self._printed_at: dict[str, float] = {}
+        self._silent_until = time.monotonic() + (0 if at_once else _REPORT_SECONDS)
 
     def __enter__(self) -> Self:
         """Start showing progress."""
@@ -50,6 +55,9 @@ class ProgressBar:
 
     def _print_if_due(self, step: str, done: int, total: int) -> None:
         now = time.monotonic()
+        if now < self._silent_until:
+            return
+
         is_due = now - self._printed_at.get(step, -_REPORT_SECONDS) >= _REPORT_SECONDS
         if is_due or done == total:
             self._printed_at[step] = now
