@@ -67,4 +67,17 @@ def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2
     assert "must not be empty" in run("audit", "replay", "--tenant", "acme", "--user", "", "--as-of", "0:0").err
     assert "--agent requires --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
-    assert "cannot be combined with --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err
+    assert "cannot be combined with --user" in run("audit", "replay", "x", "--user", "ann", "--as-of", "0:0").err
+
+
+@pytest.mark.parametrize("command", [("replay", "--as-of", "2100-01-01"), ("show",)], ids=["replay", "show"])
+def test_an_item_is_found_in_its_own_tenant_and_in_no_other(run, data, command):
+    bring(data, add_memory("oolong"))
+    run("clients", "create", "--tenant", "other")
+    headers = facts(data)[0].headers
+
+    for item in (headers["ce_subject"], headers["stream"]):
+        assert "oolong" in run("audit", *command, item, "--tenant", "acme").out
+        foreign = run("audit", *command, item, "--tenant", "other")
+        assert foreign.code != 0
+        assert "oolong" not in foreign.out
