@@ -53,13 +53,13 @@ class Pipeline:
 
     def say(self, *commands: Command, tenant: str = "acme") -> str:
         """Have commands decided, which must all be accepted; return the id that is new with the last."""
-        result = [self._decided(command, tenant) for command in commands][-1]
+        result = [self.decide(command, tenant) for command in commands][-1]
         assert isinstance(result, Accepted), result
         return result.facts[0].subject.rpartition("/")[2]
 
     def ask(self, command: Command, tenant: str = "acme") -> Rejected:
         """Have a command decided, which must be refused."""
-        result = self._decided(command, tenant)
+        result = self.decide(command, tenant)
         assert isinstance(result, Rejected), result
         return result
 
@@ -71,7 +71,7 @@ class Pipeline:
         secret = hashlib.sha256(identifier.encode()).digest()
         return encode_command(Envelope(identifier, tenant, "client/sb", slot, secret, command))
 
-    def _decided(self, command: Command, tenant: str) -> Accepted | Rejected:
+    def decide(self, command: Command, tenant: str) -> Accepted | Rejected:
         record = self.record(command, tenant)
         partition = partition_of(int(record.key), self.partitions)
         asyncio.run(self.log.append(partition, [record]))

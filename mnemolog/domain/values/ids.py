@@ -14,7 +14,7 @@ from __future__ import annotations
 import hashlib
 import re
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 
 SLOTS = 4096
@@ -99,9 +99,10 @@ def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 
-def is_made_by(identifier: str, secret: bytes, n: int = 0) -> bool:
-    """Return whether this is the n-th id of the command with this secret, ignoring the id's timestamp."""
-    return identifier[_TIME_CHARACTERS:] == make_id(0, slot_in(identifier), secret, n)[_TIME_CHARACTERS:]
+def is_any_made_by(identifiers: Iterable[str], slot: int, secret: bytes, count: int) -> bool:
+    """Return whether any of these is among the first `count` ids of the command with this secret, at any timestamp."""
+    endings = {make_id(0, slot, secret, n)[_TIME_CHARACTERS:] for n in range(count)}
+    return any(identifier[_TIME_CHARACTERS:] in endings for identifier in identifiers)
 
 
 def parse_id(text: str) -> str | None:

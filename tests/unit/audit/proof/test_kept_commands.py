@@ -17,6 +17,7 @@ from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import (
     add_memory,
     add_message,
+    add_messages,
     append_events,
     change,
     create_session,
@@ -82,6 +83,18 @@ def test_only_the_commands_of_a_groups_erased_messages_count_as_left() -> None:
     assert left(line, stream("acme", "group", first), f"message/{second}") == 1
     line.log.expire(0, 2)
     assert left(line, stream("acme", "group", first), f"message/{second}") == 0
+
+
+@pytest.mark.parametrize("nth", range(3))
+def test_guarantee_7_a_batch_is_left_whichever_of_its_messages_is_erased(nth: int) -> None:
+    line = Pipeline(log=Keeping)
+    erased = line.decide(add_messages("one", "two", "three"), "acme").facts[nth]
+    line.now += 2 * DAY  # so that the erasure no longer names the command
+    line.say(add_message("four"))
+
+    line.say(delete_message(erased.subject.removeprefix("message/")))
+
+    assert left(line, erased.stream, erased.subject) == 1
 
 
 def test_guarantee_7_a_message_that_was_proved_gone_stays_proved() -> None:
