@@ -13,4 +13,15 @@ sources      where lines come from: matches, an overview, plans, statements, rec
 packing      fitting lines into a budget, section by section
 messages     the search among messages
 search       the port `Search`
+
+The terms that all parts use:
+
+owner        one agent and one user of a tenant
+table        an owner's messages as columns, without texts (`MessageTable`); it is *open* while its lock is held
+place        a message's index in the table; masks and scores have an entry for each, and -inf means "left out"
+copy         a message with another's text, apart from case and spacing
+exchange     a question with its short replies
+statement    what a user has said about themselves
+probe        a linear classifier on a vector, which gives about 0 for no and 1 for yes
+sparing      for a model that keeps its earlier contexts, and so gets only the strongest matches
 """

@@ -1,4 +1,8 @@
-"""Every number that decides a ranking. `bench/README.md` says on which data they were chosen."""
+"""Every number that decides a ranking. `bench/README.md` says on which data they were chosen.
+
+The terms are explained where they are used: *reason* and *strength* in `ranking.selection`, *late interaction* in
+`ranking.phases`, and *probes* in `calibration.fitting`. A docstring may cover several fields above it.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +28,7 @@ class Weights:
     """The factor by which a message's own score replaces a missing neighbour's. For a lone message it is a floor."""
     speaker: float = 1.5
     date: float = 2.0
+    """What a message gains if the query names its speaker, and if it names its date."""
     half_life_before: float = 1.0
     half_life_after: float = 4.0
     """Days in which the gain of a named date halves. People tell of things after they happened."""
@@ -36,6 +41,7 @@ class Weights:
     lone_statement_in_prompt: float = 1.6
     """The same for a prompt. A request seldom shares a word with the preference that it needs, and gets few lines."""
     assistant: float = -1.25
+    """Added to the assistant's messages, if the question prefers the user's."""
     full_priors: int = 100
     """With fewer messages, no match can stand out by many deviations, so all signals but the text count less."""
 
@@ -51,6 +57,7 @@ class Weights:
     """The candidates of a search for earlier turns, of whose hits a turn inherits only a few."""
     late: float = 0.6
     late_neighbours: tuple[float, ...] = (0.9, 0.8, 0.8, 0.7)
+    """The share of late interaction in a text's score, and the factors for a token that is matched in a neighbour."""
 
     # Context
     coverage: float = 0.5
@@ -72,6 +79,7 @@ class Weights:
     memory_outside_period: float = 0.4
     """The strength, or a memory's score, with which a text passes that lies outside a selected period."""
     short_reply_bytes: int = 50
+    """A reply up to this size belongs to its question, and is shown with it."""
     readable: float = 0.5
     """If the model can read less of the query, its cosines say nothing about relevance."""
     cost: float = 0.6
@@ -124,7 +132,9 @@ class Weights:
     """The share of a query's words with which a secret counts as asked for, even below the chance level."""
     needed_kind: float = 3.0
     statement_cosine: float = 2.0
+    """The weights, in a statement's rank, of the turn's need for its kind of fact and of their similarity."""
     sure_kind: float = 0.7
+    """The value from which a message surely tells a kind of fact."""
     least_change: float = 0.18
     rival_change: float = 0.6
     """A later statement may change another if its value as a change, times their shared kind, reaches `least_change`

@@ -32,7 +32,11 @@ class Examples(NamedTuple):
 
 
 class Frames(NamedTuple):
-    """One language's part of `frames.toml`."""
+    """One language's part of `frames.toml`.
+
+    A *frame* is a sentence with gaps: `_` for one of the `words`, and `#` for one of the `numbers`. The `secret` and
+    `harmless` frames are also mixed with `asides` into longer messages. The `typed` ones are harmless, and stand alone.
+    """
 
     words: list[str]
     numbers: list[str]

@@ -69,8 +69,10 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
+    # Passing requests and facts about the user serve as pairs of unrelated texts.
     cosines = turn_vectors[examples.flag("passing")] @ message_vectors[examples.flag("facts", "events")].T
 
+    # The rows are stacked in the order of `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
     secrets = [*np.where(examples.flag("secrets"), examples.texts, ""), *filled.values()]
     fact_probes = _fit_fact_probes(list(message_vectors[:, None]), examples)
     message_probes = np.vstack([fact_probes, _fit_secret_probe(all_messages, secrets)])
@@ -78,6 +80,7 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     if messages[0].tokens is not None:
         fact_probes = _fit_fact_probes([_list_stored_tokens(message) for message in messages], examples)
         token_probes = np.vstack([fact_probes, _fit_secret_token_probe(all_messages, secrets)])
+
     return Calibration(
         turn_probes=_fit_ridge(list(turn_vectors[:, None]), examples.kinds),
         message_probes=message_probes,
@@ -98,6 +101,7 @@ def _encode_in_batches(embedder: Embedder, texts: Sequence[str], on_progress: Ca
 def _list_stored_tokens(message: Encoding) -> Matrix:
     """Return a message's token vectors as `match_tokens` sees them: as signs, or as zeros if none is stored."""
     dimension = message.tokens.vectors.shape[1] if message.tokens else len(message.vector)
+    # A token has one bit for each dimension, rounded up to whole bytes.
     packed = np.frombuffer(pack_tokens(message.tokens), np.uint8).reshape(-1, -(-dimension // 8))
     if not len(packed):
         return np.zeros((1, dimension), np.float32)
@@ -106,6 +110,7 @@ def _list_stored_tokens(message: Encoding) -> Matrix:
 
 
 def _fit_fact_probes(texts: Sequence[Matrix], examples: Examples) -> Matrix:
+    """Fit the probes `TOLD_KINDS`, `LASTING` and `CHANGE`. Each text is a matrix: its one vector, or its tokens'."""
     is_fact = examples.flag("facts", "changes")
     labels = np.column_stack([examples.kinds & is_fact[:, None], is_fact, examples.flag("changes")])
     return _scale_probes(_fit_ridge(texts, labels), texts, labels)
@@ -152,6 +157,7 @@ def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_], penalty: floa
     vectors = np.vstack(texts)
     centre = np.average(vectors, axis=0, weights=weights)
 
+    # Weighted least squares on centred data, so that the intercept is not penalised.
     inputs = (vectors - centre) * np.sqrt(weights)[:, None]
     targets = np.repeat(labels - labels.mean(axis=0), counts, axis=0) * np.sqrt(weights)[:, None]
     is_dual = len(inputs) < len(centre)  # Both forms give the same result, so solve the smaller one.

@@ -18,9 +18,12 @@ from mnemolog.recall.calibration.examples import read_examples, read_frames
 
 WORDING_FILE = Path(__file__).with_name("secret_wording.json")
 _STEM = re.compile(r"([^\W\d_]{1,5})[^\W\d_]*")
+"""A word, of which the first five letters are captured: "passw" for "passwords"."""
 _SENTENCE_END = re.compile(r"[.!?]\s|\n")
 _LEAST_FEATURES = 4
+"""A shorter sentence is scored as if it had this many features, so that one word does not weigh too much."""
 _SMOOTHING = 2
+"""Added to both counts of a feature, so that a rare one gets a weight near 0."""
 
 
 def score_wording(text: str) -> float:

@@ -20,7 +20,11 @@ _Value = TypeVar("_Value", bound=np.generic)
 
 
 class Exchanges(NamedTuple):
-    """The positions of all messages of some exchanges, chat by chat, and where each exchange starts and ends there."""
+    """Some exchanges, as slices of one array: exchange `i` is `places[starts[i] : ends[i]]`.
+
+    `places` has positions in the table, chat by chat. The exchanges (4, 5) and (8, 9, 10) have the places [4, 5, 8, 9,
+    10], the starts [0, 2] and the ends [2, 5].
+    """
 
     places: Places
     starts: Places
@@ -49,9 +53,12 @@ def flag_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDA
     may_reply = follows & (byte_counts <= WEIGHTS.short_reply_bytes)
     # "Yes. What time?" is a reply, but a second question of the same speaker is not.
     is_reply: Mask = may_reply & _shift(asks) & ~(asks & same_speaker)
+
+    # Split long chains of questions. A depth is the distance from the last message that is no reply.
     positions = np.arange(len(asks))
     depths = positions - np.maximum.accumulate(np.where(is_reply, 0, positions))
     is_reply &= ~asks | (depths % _MOST_QUESTIONS != 0)
+
     # The answer may come after "Hmm" or the asker's "Take your time", and may be corrected at once.
     may_add = may_reply & ~asks
     is_second = may_add & _shift(is_reply & ~asks) & (same_speaker | _shift(same_speaker))
@@ -82,12 +89,18 @@ def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
     """Return the exchanges among some messages: each is a question with the short replies that follow it."""
     places = table.sort_by_chat(np.flatnonzero(among & ~table.is_step))
     before = _shift(places)
+
     # The table has no erased messages, and a reply may have answered one of these.
     follows = table.number[places] == table.number[before] + 1
+    # A message that names its question follows a message of the same turn, whatever their numbers.
     follows = np.where(table.names_question[places], table.turn[places] == table.turn[before], follows)
     follows &= (table.conversation[places] == table.conversation[before]) & (places != places[:1])
+
+    # One number for each combination of name and role.
     speakers = 2 * table.speaker + table.by_assistant
     is_reply = flag_replies(follows, speakers[places] == speakers[before], table.asks[places], table.length[places])
+
+    # Keep the replies and the message before each. An exchange starts at each of these that is no reply.
     is_member = is_reply | _shift(is_reply, -1)
     starts = np.flatnonzero(~is_reply[is_member])
     return Exchanges(places[is_member], starts, np.append(starts, np.count_nonzero(is_member))[1:])
@@ -97,7 +110,10 @@ def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.in
     """Return the text numbers, changed so that questions count as copies only if their replies are equal, too."""
     places, starts, ends = exchanges
     depths = np.arange(len(places)) - np.repeat(starts, ends - starts)
+    # One hash for each exchange. The factors make it depend on the order, and are odd so that overflow loses no bit.
     hashes = np.add.reduceat(table.folded_hash[places] * (2 * depths + 1), starts)
+
+    # Text numbers are positions in the table, so those from its length on are free.
     numbers = table.text_number.copy()
     numbers[exchanges.questions] = len(table) + np.unique(hashes, return_inverse=True)[1]
     return numbers
@@ -117,6 +133,7 @@ def attach_exchanges(
         for exchange in np.flatnonzero(flag_among(questions, chosen)).tolist()
     }
 
+    # The indexes of the exchanges that are not shown, but equal one that is.
     copies = np.flatnonzero(flag_among(numbers[questions], numbers[shown]) & ~flag_among(questions, shown))
     if not len(copies):
         return attached
@@ -126,6 +143,7 @@ def attach_exchanges(
     shown_chats = table.conversation[shown]
     has_copy = flag_among(shown_chats, copy_chats)
 
+    # Each shown message gets the copies between itself and the next shown message of its chat, each text once.
     for place, chat in zip(shown[has_copy].tolist(), shown_chats[has_copy].tolist(), strict=True):
         end = shown[(shown_chats == chat) & (shown > place)].min(initial=len(table))
         following = copies[(copy_chats == chat) & (copy_places > place) & (copy_places < end)]
@@ -144,5 +162,8 @@ def flag_among(numbers: NDArray[np.int64], others: NDArray[np.int64]) -> Mask:
 
 
 def _shift(values: NDArray[_Value], steps: int = 1) -> NDArray[_Value]:
-    """Return what `np.roll` does, without its overhead, which exceeds the work here."""
+    """Return for each entry the one before it, or with -1 the one after it. The ends wrap around.
+
+    This is `np.roll` without its overhead, which exceeds the work here.
+    """
     return np.concatenate([values[-steps:], values[:-steps]])

@@ -4,6 +4,9 @@
    messages.
 2. If a message was erased, the table is thrown away and loaded again. Only that message's block has to be made anew.
 3. The cache's periodic check prefetches the vectors of new messages, so that the next turn need not wait for them.
+
+A *block* stores the columns and terms of a run of messages (`projections.words.blocks`). A row's *ordinal* rises with
+each row of its owner. An entry of the store is a tuple of timestamp, key and row.
 """
 
 from __future__ import annotations
@@ -50,7 +53,9 @@ class MessageIndex:
         self._shelf = BlockShelf(store, partition, self._index)
         self._lock = asyncio.Lock()
         self._hidden_below = 0
+        """While the owner is being erased, the rows with a lower ordinal are hidden. Otherwise it is 0."""
         self._requests = self._served_requests = 0
+        """How many refreshes were asked for, and how many of them had been when the last reading began."""
         self._clear()
 
     def _clear(self) -> None:
@@ -156,6 +161,7 @@ class MessageIndex:
             page, count = await store.read_in_order(read_page, count_rows)
 
         entries = [entry for entry in page if entry[2]["ordinal"] > self._last_ordinal]
+        # If the store has fewer rows than were ever read, one was erased.
         return entries if count >= self._count + len(entries) else None
 
     async def _load(self) -> None:
@@ -167,6 +173,7 @@ class MessageIndex:
         )
 
         if blocks:
+            # Each block's positions in the table, so that its vectors can be loaded as a block, too.
             ends = np.cumsum([0, *(len(fields["ids"]) for _, fields in blocks)]).tolist()
             spans = {
                 block.span: slice(start, end)

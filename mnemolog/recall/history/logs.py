@@ -19,6 +19,7 @@ _READ_CHARACTERS = 2_000
 _LEAST_ENTRIES, _LEAST_VARIED_ENTRIES = 5, 12
 """The size of a log in which only numbers vary, and of one in which words do."""
 _LEAST_WORDS, _WORD_SHARE, _LENGTH_SLACK = 2, 0.65, 0.25
+"""An entry has at least so many of a text's content words, and this share. Its length differs by at most the slack."""
 
 
 class _Shortfall(NamedTuple):
@@ -36,6 +37,7 @@ class LogFinder:
 
     def find_entries(self, table: MessageTable, place: int, text: str) -> Mask | None:
         """Return the entries of the log that a message belongs to; None if there is no such log."""
+        # Skip the check if too few messages of a similar length have come since the last one.
         shortfall = self._shortfalls.get(place)
         if shortfall and np.count_nonzero(_match_length(table, place, shortfall.table_length)) < shortfall.entries:
             return None
@@ -43,10 +45,13 @@ class LogFinder:
         all_words = split_words(text[:_READ_CHARACTERS])
         words = {word for word in all_words if word.isalpha() and not is_stop_word(word)}
         has_number = not all(map(str.isalpha, all_words))
-        shared = table.texts.count_terms(terms(list(words), asked=True, whole=True))
+        shared_counts = table.texts.count_terms(terms(list(words), asked=True, whole=True))
 
-        alike: Mask = _match_length(table, place) & (shared >= max(math.ceil(_WORD_SHARE * len(words)), _LEAST_WORDS))
-        same: Mask = alike & (shared >= len(words))
+        # `alike` messages have most of the text's words, and `same` ones have all. Exact repeats are not counted.
+        alike: Mask = _match_length(table, place) & (
+            shared_counts >= max(math.ceil(_WORD_SHARE * len(words)), _LEAST_WORDS)
+        )
+        same: Mask = alike & (shared_counts >= len(words))
         alike_count = int(np.count_nonzero(alike & ~table.is_repeat))
         same_count = int(np.count_nonzero(same & ~table.is_repeat))
 

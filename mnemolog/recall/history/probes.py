@@ -2,6 +2,9 @@
 
 The values are a cache. Each depends only on its message and the one before it, so a cold turn gets what a warm one
 does. Nothing is embedded again or stored, and the cache is thrown away with its table after an erasure.
+
+A *probe* is a linear classifier: weights and then an intercept, scaled to give about 0 for no and 1 for yes. Arrays of
+values have a row for each message, and the columns `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
 """
 
 from __future__ import annotations
@@ -16,7 +19,9 @@ from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, flag_first
 from mnemolog.recall.weights import WEIGHTS
 
 _PLAIN_BYTES = 100
+"""The values of a longer message are discounted for its length."""
 _ENTRY_BYTES = 300
+"""About what one probed message takes in memory."""
 
 
 class Probes:
@@ -84,6 +89,7 @@ class Probes:
         return await self._vectors.project(places, probes[:, :-1]) + probes[:, -1]
 
     async def _probe_tokens(self, places: Places, calibration: Calibration) -> Matrix:
+        """Return each probe's value for the token of each message that scores highest."""
         probes = calibration.token_probes
         tokens = await self._vectors.read_tokens(places.tolist())
         values = match_tokens(probes[:, :-1], [tokens.get(place, b"") for place in places.tolist()]) + probes[:, -1]

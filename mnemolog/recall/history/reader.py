@@ -1,4 +1,8 @@
-"""Read the rows of a search's hits from the view, so that nothing is shown that was erased or withdrawn meanwhile."""
+"""Read the rows of a search's hits from the view, so that nothing is shown that was erased or withdrawn meanwhile.
+
+A *place* is a message's index in the table. A message is *withdrawn* by an undo, and *pending* until a reply accepts
+it. A *step* is the call of a tool, or its result.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ Rows = dict[int, MessageRow | None]
 
 
 class HitReader:
-    """Reads each row of one search once. Make it while the table is open."""
+    """Reads each row of one search once. Make it inside `MessageIndex.open_table`."""
 
     def __init__(
         self, store: Store, partition: int, index: MessageIndex, table: MessageTable, where: Condition | None
@@ -37,6 +41,7 @@ class HitReader:
         self._withdrawals = index.withdrawals
         self._table = table
         self._ranked_count = len(table)
+        """The table's length when the search began. The search's masks have no entry for later messages."""
         self._where = where
         self._rows: Rows = {}
         self._expected: Sequence[int] = ()
@@ -59,8 +64,8 @@ class HitReader:
         new_rows = await self._read_new(unread) if unread else {}
         self._rows |= new_rows
 
-        unasked = set(unread).difference(places)
-        return {place: self._rows[place] for place in (*new_rows, *places) if place not in unasked}
+        read_ahead = set(unread).difference(places)
+        return {place: self._rows[place] for place in (*new_rows, *places) if place not in read_ahead}
 
     async def _read_new(self, places: Sequence[int]) -> Rows:
         table = self._table
@@ -71,6 +76,7 @@ class HitReader:
         withdrawn = await self._withdrawals.record_rows(filter(None, rows))
         rows = await self._hide_unspoken(rows)
 
+        # If these rows have revealed a large undo, all of its messages are reported as hidden without being read.
         shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)
         prepared = await process_rows(filter(None, rows), lambda: [_prepare_hit(row, self._where) for row in rows])
         for place, row, hit in zip(places, rows, prepared, strict=True):

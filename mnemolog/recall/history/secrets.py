@@ -15,27 +15,33 @@ from mnemolog.recall.weights import WEIGHTS
 SHORT_CHARACTERS = 100
 """A longer text has more to say than its secret."""
 _QUESTION_CHARACTERS = 100
+"""How much of the end of an assistant's message counts as its question."""
 _JUDGED_CHARACTERS = 20_000
 _SCORED_CHARACTERS = 2_000
+
 _PASSWORD = rf"pass(?:word|code|phrase|wd)|geheim(?:zahl|nummer|wort)|{NAMES}"
 _VAGUE_NAME = r"\b(?:pin|pwd?|pass|login|key|token|words?|phrase|combination)|code|código|schlüssel"
 _ASKED_SECRET = re.compile(rf"{_PASSWORD}|(?:{_VAGUE_NAME}|secret|security|\bid|number|nummer|digits)\b", re.IGNORECASE)
+"""A word by which a question may ask for a secret, as in "What is your customer number?"."""
 _NAMED_SECRET = re.compile(
     rf"{_PASSWORD}|(?:{_VAGUE_NAME})"
     rf"(?: (?:for|to|of|für|zum?|de)(?: \w{{1,20}}){{1,3}})?(?: (?:is|are|{IS_WORDS})\b| ?[:=])"
 )
-"""Any word for a password, or a vaguer word that is given a value, in lower case."""
+"""Any word for a password, or a vaguer word that is given a value ("the code for the door is"), in lower case."""
 _SERIAL_KEY = re.compile(r"-(?<=[A-Z\d]{4}-)(?=[A-Z-]{0,10}\d)[A-Z\d]{4,5}-[A-Z\d]{4,5}\b")
 """Groups of capitals and digits, as in "HK4M-7TQ2-B9XD". It begins at the first hyphen, which is found fast."""
+
 _DATE = r"(?:19|20)\d\d-(?:\d\d-|19|20)\d\d|\d\d?[./-]\d\d?[./-](?:19|20)\d\d"
 _AMOUNT = r"\d{1,3}[ .]?000|\d{1,3}[05]0-\d{1,3}[05]0"
 _DATE_OR_AMOUNT = re.compile(rf"\b(?:{_DATE}|{_AMOUNT})\b(?![ .-]?\d)", re.ASCII)
 """Long numbers that are harmless, such as "2026-03-01", "120 000" and "800-1200"."""
 _LONG_NUMBER = re.compile(r"\d(?:[ ./-]?\d){5}")
+"""Six digits, which may be grouped, as in "12 34 56"."""
 _NUMBER_WORD = "|".join(
     word for language in LANGUAGES if language.spaced for word in re.findall(r"\w{3,}", language.counts)
 )
 _SPELLED_CODE = re.compile(rf"\b(?:{_NUMBER_WORD})(?:[ -](?:{_NUMBER_WORD})){{2}}\b")
+"""Three numbers in words, as in "four one seven"."""
 _CODE = re.compile(r"\d(?:(?:[ -]?\d){2}(?<!00)\b|(?<=[^\W\d]{4}\d)|(?<=[^\W\d]{4}-\d))")
 """What may be a short code, such as "417" or "otter7", but may as well be a price or the name of a product."""
 

@@ -1,4 +1,9 @@
-"""One search's snapshot of an owner's messages. A source of lines gets its rows, and verdicts on secrets, only here."""
+"""One search's snapshot of an owner's messages. A source of lines gets its rows, and verdicts on secrets, only here.
+
+A *place* is a message's index in the table. *Secrecy* is how surely a text gives a secret, by its wording and by a
+*probe*, a linear classifier on its vector. The table is *open* inside `MessageIndex.open_table`. That lock is not
+reentrant, and rating secrecy may take it.
+"""
 
 from __future__ import annotations
 
@@ -75,15 +80,16 @@ class History:
                     await self.probes.add(unprobed, self.calibration)
 
         probed = {place: float(self.probes.values[place][SECRET]) for place in rows if place in self.probes.values}
-        final = [place for place in rows if not self._lacks_probe(place)]
+        cacheable = [place for place in rows if not self._lacks_probe(place)]
         ratings = await process_text(
             sum(len(row["content"]) for row in rows.values()),
             lambda: {place: rate_secrecy(row["content"], probed.get(place)) for place, row in rows.items()},
         )
-        self._secrecy.update((place, ratings[place]) for place in final)
+        self._secrecy.update((place, ratings[place]) for place in cacheable)
         return ratings
 
     def _lacks_probe(self, place: int) -> bool:
+        """Tell whether a user's message is not probed yet. The assistant's are rated by their wording alone."""
         return place not in self.probes.values and not self.table.by_assistant[place]
 
     def _is_asked_secret(self, place: int, question: MessageRow | None) -> bool:

@@ -19,6 +19,7 @@ _PART_CHARACTERS, _READ_CHARACTERS = 400, 2_000
 _CUT = "… "
 _FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
 _ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUAGES if language.about_own_fact))
+"""A question such as "Where do I live?", which is in the first person but tells nothing."""
 
 
 def cut_statement(text: str) -> str:
@@ -32,6 +33,7 @@ def cut_statement(text: str) -> str:
         sentences[-1:] = [_CUT]  # Half a sentence may say the opposite.
     own = [sentence for sentence in sentences if _load_first_person().occur_in(split_words(sentence))]
 
+    # Short sentences get room first, and questions last.
     kept = set()
     room = _PART_CHARACTERS
     for sentence in sorted(own, key=lambda sentence: (has_question(sentence), len(sentence))):

@@ -6,6 +6,8 @@
    the lookup.
 3. An abandonment's messages also return when its edit is undone, under an id that cannot be derived. So each search
    reads a few of them: the oldest and the newest, and others in turn, since the undo of one writer may spare both.
+
+A *reversal* is the undo of an undo. An *abandonment* is the undo by which an edit drops a branch of a conversation.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from mnemolog.projections.views import keys
 _LARGE_UNDO_MESSAGES = 16
 """For fewer messages, reading those that a search meets costs no more than the check of the reversal."""
 _PAGE_ROWS, _ROTATING_PROBES = 500, 6
+"""The rows read at once, and how many messages of an abandonment a search checks besides the oldest and newest."""
 
 
 class _LargeUndo(NamedTuple):
@@ -44,6 +47,7 @@ class Withdrawals:
         self._scope = scope
         self._table = table
         self._met_ids: dict[str, set[str]] = defaultdict(set)
+        """By undo, the withdrawn messages that searches have read, until they are enough to call it large."""
         self._large_undos: dict[str, _LargeUndo] = {}
 
     async def list_places(self) -> list[int]:
@@ -103,6 +107,7 @@ class Withdrawals:
         return _LargeUndo(places, reversed_until, deque(places))
 
     async def _read_reversal(self, undo_id: str) -> Place | None:
+        """Return the timestamp and key of the last change by an undo's reversal; None if there is none."""
         tenant = self._scope.tenant
         index = keys.undone(tenant, name_reversal(tenant, undo_id))
         page = await self._store.page(self._partition, index, limit=1, newest_first=True)

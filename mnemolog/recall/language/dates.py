@@ -1,4 +1,7 @@
-"""Parse the dates and relative times in a query, relative to the current time in the query's time zone."""
+"""Parse the dates and relative times in a query, relative to the current time in the query's time zone.
+
+The patterns are in `lists`. A mention's *kind*, such as "yesterday" or "ago", is its key in `Language.times`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,9 @@ Days = tuple[date, date]
 """The first day, and the day after the last."""
 
 _DAY, _WEEK, _MONTH, _YEAR, _WEEKEND = range(5)
+"""The units, in the order of `Language.units`."""
 _UNIT_DAYS = (1, 7, 31, 366, 7)
+"""By unit, how many days a mention such as "the past month" reaches back."""
 _SATURDAY = 5
 _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
 _WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
@@ -39,6 +44,7 @@ _HAN_DAYS = {
     for one, ones in enumerate(("", *"一二三四五六七八九"))
     if ten or one
 }
+"""The days of a month in Chinese numerals, such as 二十三 for 23."""
 
 
 class TimeMentions(NamedTuple):
@@ -63,11 +69,15 @@ class Grammar:
         self._language = language
         lists = {"count": language.counts, "unit": language.units, "weekday": language.weekdays}
         self.numbers = {name: _number_forms(entries) for name, entries in (lists | {"month": language.months}).items()}
+        """By placeholder, each word's index in its list: `numbers["month"]["feb"]` is 1."""
+
+        # What each placeholder matches. Longer words come first, so that a word's beginning does not match instead.
         self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
         self._groups["count"] += r"|\d{1,3}"
         self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
         self._day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _HAN_DAYS, JAPANESE: _HAN_DAYS}.get(language, {})
         self._groups["day"] += "".join(f"|{word}" for word in sorted(self._day_words, key=len, reverse=True))
+
         self.dates = [self._compile(pattern) for pattern in language.dates]
         self.times = {kind: self._compile(pattern) for kind, pattern in language.times.items()}
 
@@ -85,6 +95,7 @@ class Grammar:
         return self._day_words.get(text) or int(text)
 
     def _compile(self, pattern: str) -> re.Pattern[str]:
+        """Compile a pattern, with a named group for each placeholder: `<month>` becomes `(?P<month>september|...)`."""
         filled = re.sub(r"<(\w+)>", lambda name: f"(?P{name[0]}{self._groups[name[1]]})", normalize_text(pattern))
         # Not `\b`, which finds no end of an ISO date among Chinese characters.
         return re.compile(rf"(?<![a-z\d])(?:{filled})(?![a-z\d])" if self._language.spaced else rf"(?<!\d)(?:{filled})")
@@ -104,6 +115,7 @@ def normalize_phrase(text: str) -> str:
 
 
 def _number_forms(entries: str) -> dict[str, int]:
+    """Return the index of each form: "one/a two/a_pair" gives {"one": 0, "a": 0, "two": 1, "a pair": 1}."""
     forms = enumerate(normalize_text(entries).split())
     return {form.replace("_", " "): number for number, entry in forms for form in entry.split("/")}
 
@@ -114,6 +126,7 @@ def find_times(query: str, languages: Iterable[Language], now: datetime, years: 
     grammars = load_grammars(languages)
     forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
 
+    # The first pattern that finds a date decides. Those with a day come first, or "8 May 2026" could mean all of May.
     for form, grammar in sorted(forms, key=lambda form_and_grammar: "day" not in form_and_grammar[0].groupindex):
         matches = list(form.finditer(text))[:_MOST_MENTIONS]
         readings = [read_date(match, grammar, years) for match in matches]
@@ -149,7 +162,9 @@ def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) 
 def read_date(match: re.Match[str], grammar: Grammar, years: Sequence[int]) -> list[Days]:
     """Return the day, month or year that a date pattern has matched. Without a year, return it for each of `years`."""
     parts = {name: value for name, value in match.groupdict().items() if value}
+    # The month is a name or a number. -1 stands for a year alone, as in "in 2025".
     month = grammar.numbers["month"][parts["month"]] + 1 if "month" in parts else int(parts.get("number", -1))
+
     spans = []
     for year in [int(parts["year"])] if "year" in parts else years:
         with suppress(ValueError, OverflowError):  # such as 30 February
@@ -169,6 +184,7 @@ def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -
 
     if "weekday" in parts:
         days_since = today.weekday() - grammar.numbers["weekday"][parts["weekday"]]
+        # Unless a week is named, it is the latest such day before today.
         back = days_since + 7 * _WEEKS_AGO[kind] if kind in _WEEKS_AGO else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
 
@@ -191,9 +207,12 @@ def _find_unit(day: date, unit: int, back: int) -> Days:
         year, month = divmod(12 * day.year + day.month - 1 - back, 12)
         first = date(year, month + 1, 1)
         return first, (first + timedelta(31)).replace(day=1)
+
     monday = day - timedelta(day.weekday() + 7 * back)
     if unit == _WEEK:
         return _span(monday, 7)
+
+    # Before Saturday, "this weekend" means the one that has passed.
     saturday = monday + timedelta(_SATURDAY)
     return _span(saturday if saturday <= day else saturday - timedelta(7), 2)
 

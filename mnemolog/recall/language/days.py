@@ -26,6 +26,7 @@ _UNIT_DAYS = (1, 7)
 _SATURDAY = 5
 
 _Reader = Callable[[re.Match[str]], list[date]]
+"""Turns a match into the days that it may mean."""
 
 
 class DayMentions(NamedTuple):
@@ -49,7 +50,9 @@ def find_days(text: str, languages: Iterable[Language], today: date) -> DayMenti
             with suppress(ValueError, OverflowError):  # such as 31 April, or a day beyond the calendar
                 by_kind.setdefault(kind, set()).update(read(match))
         if matches:
+            # Matched text is removed, or "the day after tomorrow" would also be read as "tomorrow".
             rest = pattern.sub(" ", rest)
+
     if by_kind["date"] or "day_of_month" in by_kind:  # The weekday of "Friday, 20 March" names no second day.
         by_kind["weekday"].clear()
     return DayMentions(set[date]().union(*by_kind.values()), rest, by_kind["weekday"], by_kind["date"])
@@ -70,12 +73,14 @@ def _list_readers(grammars: Sequence[Grammar], today: date) -> Iterator[tuple[st
 
 
 def _read_nearest_date(grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
+    """Return the matched date. Without a year, take the one that puts it nearest to today."""
     spans = read_date(match, grammar, range(today.year - 1, today.year + 2))
     days = [first for first, end in spans if (end - first).days == 1]
     return sorted(days, key=lambda day: abs(day - today))[:1]
 
 
 def _read_past_day(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
+    """Return the day of a mention such as "two days ago"; nothing for a longer period, such as "a month ago"."""
     first, end = count_back(kind, match, grammar, today)
     return [first] if (end - first).days == 1 else []
 
@@ -83,13 +88,17 @@ def _read_past_day(kind: str, grammar: Grammar, today: date, match: re.Match[str
 def _read_coming_days(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
     if kind == "day_of_month":
         number = grammar.read_day(match["day"])
+        # "On the 5th" means next month once the 5th has passed. 31 days after a 1st is always in the next month.
         month = today if number >= today.day else today.replace(day=1) + timedelta(31)
         return [month.replace(day=number)]
     return [today + timedelta(ahead) for ahead in _count_ahead(kind, match, grammar, today.weekday())]
 
 
 def _count_ahead(kind: str, match: re.Match[str], grammar: Grammar, weekday: int) -> list[int]:
-    """Return the days that a mention may mean, as distances from a day with this weekday."""
+    """Return the days that a mention may mean, as distances from a day with this weekday.
+
+    `kind` is a key of `Language.coming`. Monday is weekday 0.
+    """
     if kind in _DAYS_AHEAD:
         return [_DAYS_AHEAD[kind]]
 
@@ -104,11 +113,12 @@ def _count_ahead(kind: str, match: re.Match[str], grammar: Grammar, weekday: int
         next_weekend = [ahead + 7 for ahead in this_weekend]
         return next_weekend + this_weekend if weekday < _SATURDAY else next_weekend
 
+    # The distance to the named day within this calendar week, which is negative if that day has passed.
     this_week = grammar.numbers["weekday"][match["weekday"]] - weekday
     if kind == "weekday_of_this_week":
         return [this_week]
     if kind == "weekday":
-        return [this_week % 7] if this_week else [0, 7]
+        return [this_week % 7] if this_week else [0, 7]  # On a Friday, "Friday" is today or in a week.
     if kind == "weekday_of_next_week" or this_week <= 0:
         return [this_week + 7]
-    return [this_week, this_week + 7]
+    return [this_week, this_week + 7]  # On a Monday, "next Friday" may be in either week.

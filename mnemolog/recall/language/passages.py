@@ -9,10 +9,13 @@ from mnemolog.projections.words.splitting import QUESTION_MARK
 from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
+"""The position after ". ", "! ", "? ", a line break, or their Chinese forms. Splitting there loses no character."""
 _SENTENCE_END_AFTER_WORD = re.compile(rf"(?<!\d\. )(?:{_SENTENCE_END.pattern})")
+"""The same, but not after a digit and a dot, as in "12. "."""
 _CUT = "…"
 _MAX_QUERY_CHARACTERS = 2_000
 _QUESTION_BYTES = 150
+"""Of a longer question, `add_last_question` keeps only the end."""
 
 
 def split_sentences_keeping_dates(text: str) -> list[str]:
@@ -28,6 +31,7 @@ def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: b
     room = most_bytes - 2 * len(_CUT.encode())
     pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
 
+    # The passage is `pieces[start:end]`. It begins as the best piece, which is the first if all score 0.
     index = TermIndex()
     index.add(pieces)
     start = int(index.scores(keep_ends(query, _MAX_QUERY_CHARACTERS)).argmax())
@@ -37,6 +41,8 @@ def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: b
     if prefers_beginning and sum(sizes[:end]) <= room:
         start = 0
     room -= sum(sizes[start:end])
+
+    # Grow by a piece on each side in turn, until neither fits.
     while True:
         previous_room = room
         if end < len(pieces) and sizes[end] <= room:
@@ -48,34 +54,46 @@ def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: b
         if room == previous_room:
             break
 
-    goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
+    is_end_cut = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
     opening = _CUT if start > 0 else ""
-    closing = _CUT if goes_on else ""
+    closing = _CUT if is_end_cut else ""
     return opening + "".join(pieces[start:end]).strip() + closing
 
 
 def add_last_question(passage: str, text: str) -> str:
-    """Return a passage together with the last question of its text, which is the one that a reply answers."""
+    """Return a passage together with the last question of its text, which is the one that a reply answers.
+
+    `passage` is a result of `find_passage` for `text`, or "" to get only the question. For the text "Hi. It is booked.
+    Pay there. Any allergy?", the passage "…It is booked.…" becomes "…It is booked.… Any allergy?".
+    """
+    # The question runs from the last sentence break to the last question mark. Without a mark, it is empty.
     question_end = max((mark.end() for mark in QUESTION_MARK.finditer(text)), default=0)
     ending = text[:question_end].encode()[-_QUESTION_BYTES:].decode(errors="ignore")
     sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip("?\uff1f! \n"))]
     question_start = question_end - len(ending) + max(sentence_starts, default=0)
-    words = passage.strip(_CUT)
-    start = text.find(words)
-    first, second = sorted([(start, start + len(words)), (question_start, question_end)])
-    end = max(first[1], second[1])
-    if text[first[1] : second[0]].strip():
-        kept = f"{text[first[0] : first[1]]}{_CUT} {text[second[0] : end]}"
+
+    # Both parts become (start, end) offsets in the text. Either may come first, and they may overlap.
+    bare_passage = passage.strip(_CUT)
+    passage_start = text.find(bare_passage)
+    earlier, later = sorted([(passage_start, passage_start + len(bare_passage)), (question_start, question_end)])
+    end = max(earlier[1], later[1])
+
+    # If words lie between the parts, an ellipsis replaces them. Otherwise the parts are one stretch of the text.
+    if text[earlier[1] : later[0]].strip():
+        kept = f"{text[earlier[0] : earlier[1]]}{_CUT} {text[later[0] : end]}"
     else:
-        kept = text[first[0] : end]
-    return _CUT * (first[0] > 0) + kept + _CUT * bool(text[end:].strip())
+        kept = text[earlier[0] : end]
+    return _CUT * (earlier[0] > 0) + kept + _CUT * bool(text[end:].strip())
 
 
 def _split(sentence: str, most_bytes: int) -> list[str]:
     """Return a sentence whole, or in pieces that fit, cut between words if it has any."""
     if len(sentence.encode()) <= most_bytes:
         return [sentence] if sentence else []
+
+    # A character has up to four bytes in UTF-8, and one character is reserved for the space that ends a piece.
     characters = most_bytes // 4 - 1
+    # The longest run that ends with a word, or else the longest run.
     return re.findall(rf"(?s).{{1,{characters}}}(?:\s|$)|.{{1,{characters}}}", sentence)
 
 

@@ -22,18 +22,21 @@ _SYLLABLE = re.compile(f"[{HAN}{_KANA}{_HANGUL}]")
 _SCRIPTS = {JAPANESE: re.compile(f"[{_KANA}]"), KOREAN: re.compile(f"[{_HANGUL}]"), CHINESE: re.compile(f"[{HAN}]")}
 """Japanese and Korean come first, because they also use Chinese characters."""
 _SYLLABLE_GAP = re.compile(f"(?<=[{HAN}{_KANA}{_HANGUL}]) (?=[{HAN}{_KANA}{_HANGUL}])")
+"""The space that joining the results of `split_words` leaves between two such characters."""
 _STRETCHED = re.compile(r"([a-z])\1+")
+"""A repeated letter, as in "heyyy", but also in "good"."""
 _LAUGHTER = re.compile(r"(ha|he|ja){2,}h?")
 _SMALL_TALK_CHARACTERS = 120
 _STEERING_WORDS = 4
 _UNSPACED_CHARACTER = re.compile(f"[{HAN}\u0e00-\u0eff\u3040-\u30ff]")
+"""A Chinese, Thai, Lao or Japanese character. These scripts have no spaces by which to count words."""
 _UNSPACED_WORD_CHARACTERS = 3
 
 Words = tuple[str, ...]
 
 
 class Phrases:
-    """A list of words and phrases."""
+    """A list of words and phrases, written as in `Language`: "thanks thank_you"."""
 
     def __init__(self, *lists: str) -> None:
         self._phrases = {split_words(phrase) for words in lists for phrase in words.split()}
@@ -78,8 +81,10 @@ class Vocabulary:
         small_talk = [*greetings, *thanks, *(source.acknowledgements for source in languages), OTHER_ACKNOWLEDGEMENTS]
 
         self.addresses = Phrases(*greetings, *thanks)
+        """The phrases that a name may follow: "Hello Ann", "Thanks Bob"."""
         self.small_talk = Phrases(*small_talk)
         self.chatter = Phrases(*small_talk, language.fillers)
+        """All that a text of small talk may consist of. At least one phrase must be in `small_talk`."""
         self.talking = Phrases(language.talking)
         self.past = Phrases(language.past, language.talking, language.since)
         self.since = Phrases(language.since)
@@ -88,6 +93,7 @@ class Vocabulary:
         plain = (language.fillers, language.function_words, language.talking, language.past)
         self._plain_lists = (*plain, language.thanks, "hi hello hey ok okay please")
         self.plain = Phrases(*self._plain_lists)
+        """The phrases that name no subject."""
 
     @cached_property
     def recalling(self) -> Phrases:
@@ -220,6 +226,9 @@ def _shorten_stretched(word: str) -> str:
         return "haha"
     if not _STRETCHED.search(word):
         return word
+
+    # Try the word as it is, with runs cut to two letters ("coool"), and to one ("heyyy"). A double letter inside a word
+    # is ordinary spelling.
     small_talk = load_vocabulary(ENGLISH).small_talk
     forms = (word, _STRETCHED.sub(r"\1\1", word), _STRETCHED.sub(r"\1", word))
     is_stretched = word != forms[1] or word[-2:] == word[-1] * 2

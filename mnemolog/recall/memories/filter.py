@@ -68,7 +68,9 @@ def _flag_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> t
     """
     is_older, has_copies = np.zeros((2, len(eligible)), bool)
     places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # Of equally new ones, the first stays.
+    # With a named period, the lowest bit separates the copies inside it from those outside.
     texts = words.text_numbers[places] if on_topic is None else 2 * words.text_numbers[places] + on_topic[places]
+
     is_repeated = np.bincount(texts)[texts] > 1
     places = places[is_repeated]
     has_copies[places[choose_among_copies(texts[is_repeated], words.dates[places])]] = True

@@ -1,4 +1,8 @@
-"""What recall knows of a memory that was imported from a page of a handbook, or from a file of notes."""
+"""What recall knows of a memory that was imported from a page of a handbook, or from a file of notes.
+
+Such a memory begins with its headings, as in "Travel / Hotels: Book through the portal." Its metadata names its
+`section`, and its page as `origin`. A context has only a few *places* for shared memories (`WEIGHTS.shared_places`).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,9 @@ _NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
 _STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
 """Two numbered items, of which the first may follow the headings."""
 _LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
+"""A line that begins with "- " or "1. ", or the label that an import gives a table's row."""
 _PART_NUMBER = re.compile(r"\(incomplete: part (\d{1,6}) of")
+"""The label of a text that an import has split, as in "(incomplete: part 2 of"."""
 _WORD = re.compile(r"\w+")
 _SHORT_CHARACTERS = 500
 _SEARCHED_CHARACTERS = 3_000
@@ -147,6 +153,7 @@ def _prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
 
 
 def _gives_way(hit: RankedMemory, steps: RankedMemory) -> bool:
+    """Tell whether a hit is a short, plain paragraph from the page of `steps`, and scores little better."""
     text = hit.memory["content"]
     if len(text) > _SHORT_CHARACTERS or _LIST_OR_ROW.search(text) or steps.score < _LEAST_STEPS_SHARE * hit.score:
         return False

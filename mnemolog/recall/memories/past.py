@@ -30,12 +30,15 @@ class PastSearch:
         self._past = past
         self._nearest_today = nearest_today
         self._today = WordMatches([], {}, np.zeros(0), TermIndex())
+        """The word matches of today's memories."""
         self._is_unchanged = np.zeros(0, bool)
+        """For each position in `_today`, whether that memory was the same at the past moment."""
         self._replayed: dict[str, PastMemory] = {}
+        """By id, the other memories as they were then, read from the log."""
 
     async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
         """Return the best memories. Without `unchanged`, all are replayed."""
-        changed = None
+        changed = None  # The ids to replay. None means all.
         if unchanged is not None:
             self._today, self._is_unchanged, changed = unchanged
         if changed is None or changed:
@@ -60,6 +63,7 @@ class PastSearch:
         query = self._question.text
         where = self._question.where
 
+        # The replayed memories by their new positions, which follow today's.
         rows = dict(enumerate((past_memory.memory for past_memory in self._replayed.values()), len(self._is_unchanged)))
         today.texts.add([row["content"] for row in rows.values()])
         names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
@@ -100,7 +104,7 @@ class PastSearch:
             hits = await self._nearest_today(vector, count + 1, candidate_ids)
             unchanged_hits = []
             for hit in hits:
-                position = self._today.place(hit[:2])
+                position = self._today.place(hit[:2])  # by id and version
                 if position is not None and self._is_unchanged[position]:
                     unchanged_hits.append(hit)
 

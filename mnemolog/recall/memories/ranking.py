@@ -5,6 +5,8 @@
 2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
    by meaning alone, `similarity` and `threshold` use the plain cosine.
 3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
+
+A memory's *name* is its id with the version of its text. Its *place* is its index in the arrays of `WordMatches`.
 """
 
 from __future__ import annotations
@@ -36,9 +38,12 @@ _COMPARISONS_PER_LOOKUP = 12
 So ids are passed only if a smaller share is eligible. Otherwise all memories are compared, and the hits filtered.
 """
 _ROUNDING = 1e-6
+"""Cosines that differ by less count as equal."""
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
+"""Stands for word matches that are not loaded yet. A search by meaning may never need them."""
 
 Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
+"""Takes a vector, a limit, and the ids to search among (None for all). Returns the hits, nearest first."""
 CosineByVersion = dict[TextVersion, float]
 
 
@@ -95,6 +100,7 @@ class MemoryRanking:
 
     async def rank(self, query: Encoding | None) -> list[RankedMemory]:
         """Return the best memories; without an encoding, by words, or none in the mode "meaning"."""
+        # Only its row tells whether a candidate may be shown. So the search widens until enough are, or none is left.
         count = limit = self._question.limit
         while True:
             if self._question.newest_first:
@@ -143,6 +149,8 @@ class MemoryRanking:
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
         """Return the nearest memories, and whether there are no others."""
         nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
+
+        # A tie at the top, or a cosine just below 1, may hide the query's own text. Only the words can tell.
         cosines = list(nearest_cosines.values())
         is_tie = len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]
         if is_tie or any(LEAST_COSINE_ACROSS_PRECISIONS <= cosine < 1 - _ROUNDING for cosine in cosines):
@@ -158,6 +166,8 @@ class MemoryRanking:
         candidates, highest_left = await self._score_among(query, count, eligible)
         if on_topic is None:
             return candidates, self._is_exhausted(highest_left)
+
+        # The query names a period: search again within it, and keep only the strong candidates of the first search.
         is_settled = highest_left is None or highest_left < WEIGHTS.memory_outside_period
         on_topic_candidates, highest_left = await self._score_among(query, count, on_topic)
         strong = [candidate for candidate in candidates if candidate.score >= WEIGHTS.memory_outside_period]
@@ -172,6 +182,7 @@ class MemoryRanking:
         """Return the score that a hit needs, which only a question with `must_match` limits."""
         if not self._question.must_match:
             return -math.inf
+        # From 0 for one memory to 1 for many, since chance matches score higher among more.
         share = min(math.log(len(self._words.scores) or 1, WEIGHTS.many_memories), 1.0)
         return WEIGHTS.match_among_one + share * (WEIGHTS.match_among_many - WEIGHTS.match_among_one)
 

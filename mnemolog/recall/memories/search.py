@@ -1,4 +1,4 @@
-"""Search the memories of one owner by meaning and by words; `recall.memory_ranking` orders them.
+"""Search the memories of one owner by meaning and by words; `ranking` orders them.
 
 1. A search waits until the index has the last change of the owner's own texts. So a new memory is found at once, and
    another tenant's import delays nobody.
@@ -6,6 +6,9 @@
    another text now or no longer meets the condition, a later hit takes its place.
 3. If the index is behind, unavailable, or lost during the search, a strict search fails. Any other search falls back to
    words, and reports how many memories are affected.
+
+The view's index "changed" ranks an owner's memories by the log offset of their last change. So `last_page[0][0] + 1` is
+the offset that the vector index must have reached.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Pinned memories come first, whole, in at most a quarter of the budget; with `pins_first`, in all of it. The user's
 wishes get what the other pins leave of that. Only then does the opening tag say what a wish is.
 `sections` orders all other lines.
+
+A *wish* is a pinned memory about how to answer, such as "Call me Captain". A *unit* is one line, or a question with its
+short replies.
 """
 
 from __future__ import annotations
@@ -47,9 +50,11 @@ class Candidates(NamedTuple):
     pinned: Sequence[ContextLine] = ()
     memories: Sequence[ContextLine] = ()
     messages: Sequence[ContextLine] = ()
+    """The messages that match the query."""
     shared: Sequence[ContextLine] = ()
     wishes: Sequence[ContextLine] = ()
     statements: Sequence[ContextLine] = ()
+    """What the user has said about themselves, whether it matches or not."""
     ending: Sequence[ContextLine] = ()
     recent: Sequence[ContextLine] = ()
     may_resume: bool = False
@@ -118,9 +123,11 @@ def _prepare_packer(
 ) -> tuple[Packer, list[Unit]]:
     """Return an empty packer, and the matching messages in the order in which they take their room."""
     matches = join_exchanges(candidates.messages)
+    # With fewer than five candidates, each may take an equal share of the room.
     longest = max(room // min(_LINE_SHARE, len(candidates.memories) + len(matches) or 1), _LINE_TOKENS)
 
     def weigh(unit: Unit) -> float:
+        """Return a unit's score, less a penalty for the size that it will have once it is cut."""
         size = min(sum(len(line.text.encode()) for line in unit), longest * TOKEN_BYTES)
         return max(line.score for line in unit) - WEIGHTS.cost * math.log(size + LEAST_PASSAGE_BYTES)
 

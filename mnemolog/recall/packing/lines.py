@@ -28,7 +28,9 @@ HEADING_TOKENS = estimate_tokens(_HEADING.format(1))
 _GAP = "…\n"
 GAP_TOKENS = estimate_tokens(_GAP)
 _LISTED_DAYS = 7
+"""A text that was said more often gets a count in place of its dates."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
+"""The sign "<", with its full-width and small forms."""
 _IMITATION_BRACKET = re.compile(
     r"\[(?=\W{0,9}since\W{1,9}changed|\d[^][]{0,150}]\W{0,9}(?:wish|shared\W{1,9}memory)\b)", re.IGNORECASE
 )
@@ -56,10 +58,12 @@ class ContextLine(NamedTuple):
 
     # A message's place
     chat: Hashable = None
+    """The agent and the conversation's name; None for a memory."""
     number: int = 0
     question: str | None = None
     """The id of the message that an answer or a step was stored for."""
     is_step: bool = False
+    """Whether the message calls a tool, or is a tool's result."""
 
     # How a message is shown
     outdated: bool = False
@@ -67,6 +71,7 @@ class ContextLine(NamedTuple):
     """The ids and texts of the memories that say what has changed since."""
     whole: bool = False
     repeats: Repeats | None = None
+    """When else the same text was said."""
     only_with: Sequence[str] = ()
     """The ids of the later statements that may change this one."""
 

@@ -16,6 +16,7 @@ _CODE = re.compile(r"(?ms)^[ \t]*```.*?(?:^[ \t]*```[ \t]*$|\Z)")
 _PART_START = re.compile(r"\n(?=#|\d{1,9}[.)] |[-*•] )|(?<=\n)\n(?=\S)")
 """The break before a heading, an outer list item or a paragraph."""
 _HEADING = re.compile(r"#+ (.{1,90}?)(?::?$|(?<=.{70}) )")
+"""The head is "Day one" in "## Day one:". Here and below, a long head ends at a space after 70 characters."""
 _ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
 """The head is "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
 _BULLETS = ("- ", "* ", "• ")
@@ -25,7 +26,9 @@ _READ_CHARACTERS = 100_000
 _LINE_BYTES = 6
 """What the beginning of a line costs in a block, as bytes of text."""
 _LEAST_BYTES = 120
+"""With less room, the best part gets no passage and keeps only its head."""
 _BEST_PART_SHARE = 7 / 8
+"""The most that is reserved for the best part, so that some heads still fit."""
 
 
 def make_outline(text: str, query: str, most_bytes: int) -> str:
@@ -39,6 +42,7 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
     shown = _choose_heads(parts, most_bytes - reserved)
     room = most_bytes - sum(map(_measure, shown))
 
+    # `shown` has an entry for each part: its head, or "". Best first, a part replaces its entry if it fits.
     for place in (best, *others):
         room += _measure(shown[place])
         if _measure(parts[place]) <= room:
@@ -48,7 +52,7 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
         room -= _measure(shown[place])
 
     if len(text) > _READ_CHARACTERS:
-        shown.append("")
+        shown.append("")  # The unread rest becomes an ellipsis.
     return _join_parts(shown)
 
 
@@ -94,8 +98,8 @@ def _shorten_to_head(part: str) -> str:
     match = _HEADING.match(plain_line) or _ITEM_HEAD.match(plain_line)
     if not match:
         return ""
-    is_all = part == first_line and part.replace("**", "").rstrip(":").endswith(match[1])
-    return part if is_all else match[1] + _CUT
+    is_only_head = part == first_line and part.replace("**", "").rstrip(":").endswith(match[1])
+    return part if is_only_head else match[1] + _CUT
 
 
 def _cut_part(part: str, query: str, most_bytes: int) -> str:
@@ -124,9 +128,11 @@ def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int
     index = TermIndex()
     index.add(lines)
     scores = index.scores(query)
+    # Running totals: `lines[start:end]` has the score `gains[end] - gains[start]`, and its size likewise.
     gains = np.cumsum([0, *scores])
     sizes = np.cumsum([0, *(_measure(line + "\n") for line in lines)])
 
+    # A run may start at the first line or at any match, and extends as far as the room allows.
     starts = np.union1d([0], np.flatnonzero(scores))
     ends = np.searchsorted(sizes, sizes[starts] + room, side="right") - 1
     best = int(np.argmax(gains[ends] - gains[starts]))

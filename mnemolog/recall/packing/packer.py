@@ -1,4 +1,8 @@
-"""Add units to a block while they fit. Equal texts take one line, and a long text is cut to its best passage."""
+"""Add units to a block while they fit. Equal texts take one line, and a long text is cut to its best passage.
+
+The *block* is the text of a context. A *unit* is one line, or a question with its short replies; only its first line is
+ever cut. `given` is the list of a context's ids that an answer stores, which has at most `GIVEN_LIMIT` items.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +20,11 @@ from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tok
 
 _INCOMPLETE = " (incomplete: the rest did not fit)"
 _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
+"""A text up to the first size is never cut. With room for less than the second, no passage is made."""
 DATE_TOKENS = 11
 """The fewest tokens that a line needs besides its text."""
 TOKEN_BYTES = 4
+"""The bytes of a typical token, for rough estimates."""
 _MOST_TOKEN_CHARACTERS = 5
 """Counting tokens is slow, so a text with more characters than this per available token is assumed not to fit."""
 
@@ -36,20 +42,30 @@ class Packer:
         most_items: int,
         known_texts: Mapping[str, str | None],
     ) -> None:
-        """A line has at most `longest` tokens. No text is cut to fit fewer than `least_cut` tokens."""
+        """A line has at most `longest` tokens. No text is cut to fit fewer than `least_cut` tokens.
+
+        `lead_ins` comes from `place_copies`: by the id of a repeated exchange, the line after which it is shown again.
+        `most_items` limits the ids in `given`. `known_texts` has the passages that the model has already, by id.
+        """
         self._zone = zone
         self._longest = longest
         self._lead_ins = lead_ins
         self._least_cut = least_cut
         self._most_items = most_items
         self._known_texts = known_texts
+
         self.units: list[Unit] = []
         self.tokens = 0
         self._measured: dict[tuple[str, str, int], int] = {}
+        """The cache of `measure`."""
         self.taken: set[str] = set()
+        """The ids of the packed lines."""
         self._given: set[str] = set()
+        """The same ids, and those of the lines' corrections."""
         self._texts: set[Hashable] = set()
+        """The deduplication keys of the packed units, both before and after cutting."""
         self._numbers: dict[Hashable, set[int]] = {}
+        """By chat, the numbers of the packed messages. They tell whether a new one needs a separator."""
 
     def fill(self, units: Sequence[Unit], end: int, most_given: int = GIVEN_LIMIT, *, uncut: bool = False) -> None:
         """Add the units that fit, until the block has `end` tokens, or `most_given` ids for `given`."""
@@ -68,22 +84,22 @@ class Packer:
         # After its lead-in, a copy neither gives way to an equal exchange nor displaces the newest.
         first = unit[0]
         copy_id = first.id if self._lead_ins.get(first.id) in self.taken else None
-        text = (copy_id, identify_text(unit))
-        if text in self._texts:
+        text_key = (copy_id, identify_text(unit))
+        if text_key in self._texts:
             return
 
         fitted = self._fit(unit, room, uncut=uncut)
         if fitted is None or self._is_known(fitted[0]):
             return
-        passage = text if fitted is unit else (copy_id, identify_text(fitted))
-        if passage in self._texts:
+        passage_key = text_key if fitted is unit else (copy_id, identify_text(fitted))
+        if passage_key in self._texts:
             return
 
         self.units.append(fitted)
         self.tokens += self.measure(fitted) + self._measure_separator(unit)
         self.taken.update(line.id for line in unit)
         self._given |= _list_given(unit)
-        self._texts |= {text, passage}
+        self._texts |= {text_key, passage_key}
         self._numbers.setdefault(first.chat, set()).update(line.number for line in unit)
 
     def has_room(self, unit: Unit, most_tokens: int) -> bool:
@@ -108,6 +124,7 @@ class Packer:
         return tokens if unit[0].whole else min(tokens, self._longest)
 
     def _is_known(self, line: ContextLine) -> bool:
+        """Tell whether the model already has every part of a line's passage."""
         known_text = self._known_texts.get(line.id)
         return known_text is not None and all(part.strip() in known_text for part in line.text.split("…"))
 
@@ -144,6 +161,7 @@ class Packer:
         overhead_tokens = self.measure((line._replace(text=frame), *replies))
         text_tokens = room - overhead_tokens
 
+        # Passages are cut by bytes, but the limit is in tokens. So guess the rate, cut, measure, and cut again.
         sample = line.text[: room * TOKEN_BYTES]
         most_bytes = _convert_to_bytes(text_tokens, len(sample.encode()), estimate_tokens(sample) or 1)
         passage = line.text.removeprefix(line.headings)
@@ -155,6 +173,7 @@ class Packer:
                 passage = find_passage(passage, query, most_bytes, prefers_beginning=True)
             else:
                 passage = find_passage(passage, line.query, most_bytes)
+
             cut = (line._replace(text=_complete_passage(passage, line, has_replies=bool(replies))), *replies)
             if (size := self.measure(cut)) <= room:
                 return cut

@@ -1,6 +1,9 @@
 """The order in which lines take their room. `SECTIONS`, at the end, is the specification.
 
 A section may use what the earlier ones have left. The order of the lines in the text is another matter: by time.
+
+A *unit* is one line, or a question with its short replies. An *end* is the size of the whole block, in tokens, at which
+a section stops. `given` is the list of a context's ids that an answer stores, up to `GIVEN_LIMIT`.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from mnemolog.recall.ranking.breadth import LEADERS
 from mnemolog.recall.weights import WEIGHTS
 
 _CUT_SHARED_SHARE = 0.25
+"""A shared memory is cut to fit only within this share of the budget, counted from the end of the pins."""
 _LEAST_SHARED_END, _MOST_SHARED_END = 0.5, 0.75
 """The share of the budget that pins and whole shared memories may fill together."""
 _WHOLE_SHARE, _RIVALLED_SHARE = 0.9, 0.65
@@ -28,12 +32,17 @@ class Offer(NamedTuple):
     budget: int
     room: int
     shared: Sequence[Unit]
+    """The memories that all users share, such as a handbook."""
     memories: Sequence[Unit]
     matches: Sequence[Unit]
+    """The messages that match the query. The next three kinds need not match."""
     statements: Sequence[Unit]
+    """What the user has said about themselves."""
     ending: Sequence[Unit]
+    """The last messages of the previous chat."""
     recent: Sequence[Unit]
     may_resume: bool
+    """Whether the turn is so short that it may continue that chat."""
     memory_items: int
     """How many places in `given` pins and memories may take before the messages have had theirs."""
 
@@ -49,6 +58,7 @@ def _pack_shared(packer: Packer, offer: Offer) -> None:
     spare_end = min(room - sum(map(packer.estimate, matches)), int(budget * _MOST_SHARED_END))
     whole_end = min(max(cut_end, int(budget * _LEAST_SHARED_END), spare_end), room)
     leftover_end = room - sum(map(packer.estimate, [*offer.memories, *offer.matches, *offer.statements]))
+
     for unit in offer.shared:
         packer.fill([unit], whole_end, uncut=True)
         packer.fill([unit], cut_end)
@@ -113,7 +123,10 @@ def _pack_recent(packer: Packer, offer: Offer) -> None:
 
 
 def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches: Mapping[str, Unit]) -> None:
-    """Add the recent lines that the block lacks. They leave half of `given` for the turn's look-ups."""
+    """Add the recent lines that the block lacks. They leave half of `given` for the turn's look-ups.
+
+    A line that is among the `matches` is added as that match, with the passage that fits the query.
+    """
     for unit in units:
         packer.fill([matches[line.id] for line in unit if line.id in matches], end)
         lacking = tuple(line for line in unit if line.id not in packer.taken and line.id not in matches)

@@ -1,7 +1,10 @@
 """Estimate an upper bound for the tokens of a text, without a tokenizer.
 
-The rates were chosen against OpenAI's `cl100k_base` and `o200k_base`. They hold for a block of lines; a single line of
-rare words can have more.
+ASCII text is cut into *pieces* of about a token each. Codes and other scripts are counted at a rate per character.
+
+The lengths and rates are empirical: they were chosen against OpenAI's `cl100k_base` and `o200k_base`, which count 80 to
+95 % of the estimate for English chat. Lowering the estimate lets contexts exceed their budgets.
+It holds for a block of lines; a single line of rare words can have more.
 """
 
 from __future__ import annotations
@@ -12,18 +15,30 @@ import re
 _ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
 _ENGLISH_CHARACTERS = 60
 """A text counts as English if it has one of the words above per this many characters. Other text has more tokens."""
+
 _CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
-"""Keys, hashes and Base64."""
+"""Keys, hashes and Base64: six or more characters with a digit before a letter ("9f86d081"), or 20 letters."""
+
 _OTHER_PIECES = r"| ?[A-Z]{1,2}|[0-9]{1,3}| ?[!-/:-@\[-`{-~]| (?![^\x00-\x7f])|[\x00-\x1f]"
+"""The last alternatives of both patterns below.
+
+In order: one or two capitals, up to three digits, a punctuation mark, a space unless non-ASCII text follows, and a
+control character such as a line break.
+"""
 _ENGLISH_PIECES = re.compile(rf"'(?:[stdm]|ll|re|ve)\b| ?[A-Z][a-z]{{1,5}}| [a-z]{{1,8}}|[a-z]{{1,4}}{_OTHER_PIECES}")
+"""A contraction, or up to 6 letters from a capital, 8 after a space, or else 4: `We|'ll| reconsid|er| Portug|al`."""
 _FOREIGN_PIECES = re.compile(rf" ?[A-Za-z][a-z]{{1,2}}| ?[a-z]{_OTHER_PIECES}")
+"""Up to three letters, as tokenizers know fewer words of other languages: `Gut|en| Tag`."""
 _CONSONANTS = re.compile("[bcdfgjklmnpqvwxz]{3}|[jqvz][b-df-hj-np-tv-xz]|[b-df-hk-mp-tv-xz][jqxz]")
-"""Such runs are rare in words that a tokenizer knows."""
+"""Runs such as "pkg", "zw" and "dj". They are rare in words that a tokenizer knows, so each adds a token."""
+
 _CODE_RATE = 0.8
+"""Tokens for each character of a match of `_CODES`."""
 _SCRIPT_RATES = [
     (re.compile(f"[{characters}]+"), rate)
     for characters, rate in (
         ("\u0410-\u044f", 0.7),  # the Russian alphabet
+        # Latin-1, dashes, curly quotes, the ellipsis, and Chinese punctuation
         ("\u00a0-\u00ff\u2013\u2014\u2018-\u201d\u2026\u3001\u3002\uff01\uff0c\uff1a\uff1f", 1.0),
         ("\u0370-\u03ff\u0600-\u06ff\u0e00-\u0e7f\u3040-\u30ff", 1.2),  # Greek, Arabic, Thai, kana
         ("\u0100-\u024f\u0590-\u05ff\u0900-\u097f\u1e00-\u1eff", 1.5),  # more Latin, Hebrew, Devanagari
@@ -32,6 +47,7 @@ _SCRIPT_RATES = [
 ]
 """Tokens for each character. Any other character counts as its bytes, which no tokenizer exceeds."""
 _ASCII = re.compile("[\x00-\x7f]+")
+
 _MOST_CACHED_TEXTS = 4_096
 _estimates: dict[int, int] = {}
 """By the hash of a text, so that no erased text stays in memory."""
@@ -51,8 +67,11 @@ def estimate_tokens(text: str) -> int:
     """Return a number of tokens that common tokenizers do not exceed."""
     rest = _CODES.sub("", text)
     tokens = _CODE_RATE * (len(text) - len(rest))
+
     is_english = len(_ENGLISH.findall(rest)) * _ENGLISH_CHARACTERS >= len(rest)
     tokens += len((_ENGLISH_PIECES if is_english else _FOREIGN_PIECES).findall(rest)) + len(_CONSONANTS.findall(rest))
+
+    # Each script is removed once it is counted, so that only characters without a rate remain.
     if not rest.isascii():
         rest = _ASCII.sub("", rest)
         for script, rate in _SCRIPT_RATES:

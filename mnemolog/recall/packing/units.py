@@ -2,6 +2,8 @@
 
 A question and its short replies are one unit. Equal units take one place, but "Any allergy? Yes." may be
 about another guest in each chat. So a copy is repeated after its *lead-in*, a line of its own chat that precedes it.
+
+Such a unit is called an *exchange*. All lists of lines and units are best first, unless a function says otherwise.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
         return str(line.chat), numbers.get(line.question, line.number), line.is_step, line.number
 
     lines = sorted(messages, key=order_in_chat)
+    # Each line with the one above it. The first is paired with itself, and no line follows itself.
     pairs = list(pairwise([lines[0], *lines]))
     is_reply = flag_replies(
         follows=np.array([line.follows(above) and not line.is_step for above, line in pairs]),
@@ -59,6 +62,7 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
     Return the units, and a map from each copy's first id to its lead-in's first id.
     """
     exchanges = sorted((unit for unit in units if len(unit) > 1), key=order_by_time)
+    # Of equal exchanges, the newest overwrites the others.
     newest_ids = {identify_text(unit): unit[0].id for unit in exchanges}.values()
     copies = {unit[0].id: unit for unit in exchanges if unit[0].id not in newest_ids}
     if not copies:
@@ -73,6 +77,7 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
 
 
 def _find_lead_ins(units: Sequence[Unit], copies: Collection[Unit]) -> dict[str, str]:
+    """Return the id of each copy's lead-in, by the copy's id. A copy that no unit precedes in its chat has none."""
     questions = [unit[0] for unit in copies]
     lead_ins = {}
     for first, *_ in reversed(units):  # The best unit comes last, and so replaces the others.

@@ -25,9 +25,13 @@ class PreparedQuery(NamedTuple):
     plan: Plan
     encoding: Encoding | None
     weighted: WeightedQuery | None
+    """The query's vectors, with more weight on its rare words."""
     words: Scores
+    """Each message's keyword score."""
     wanted: Mask
+    """The messages in the question's conversation and range of time, without those that the caller has anyway."""
     in_period: Mask
+    """The messages of the periods that the query's text names."""
 
     @property
     def readable(self) -> float:
@@ -66,6 +70,8 @@ def _score_words(table: MessageTable, question: MessageQuestion, topic: Topic) -
     words = table.texts.scores(topic.subject or question.text)
     if topic.subject or not topic.undated:
         return words
+
+    # Two of the date's terms, such as its day and its month, count as naming it.
     all_terms, other_terms = (terms([text], asked=True, whole=True) for text in (question.text, topic.undated))
     date_terms = np.setdiff1d(all_terms, other_terms)
     counts = table.texts.count_terms(date_terms)

@@ -40,6 +40,8 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
     """Return the user's turns that the query may continue, oldest first. Small talk neither adds one nor ends it."""
     if turns and turns[-1] == Turn(query, by_assistant=False):  # The caller has stored the turn already.
         turns = turns[:-1]
+
+    # Walk backwards. `continues` says whether the user's turn that was seen last depends on the one before it.
     thread: list[str] = []
     continues = _is_short(query)
     for text, by_assistant in reversed(turns):
@@ -65,14 +67,15 @@ def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
     The user's statements come first, and of those each conversation's best hit: the best hits overall are mostly
     similar requests and their neighbours, while a follow-up needs the facts and preferences that still apply.
     """
-    seen = Counter[tuple[str, str]]()
+    hits_by_chat = Counter[tuple[str, str]]()
     ranked = []
     for unit in _attach_replies(sorted(hits, key=lambda hit: -hit.score)):
         row = unit[0].message
         chat = row["agent"], row["group"]
         is_statement = row["role"] != "ASSISTANT" and not has_question(row["content"])
-        ranked.append(((not is_statement, seen[chat]), unit))
-        seen[chat] += 1
+        ranked.append(((not is_statement, hits_by_chat[chat]), unit))
+        hits_by_chat[chat] += 1
+
     chosen: list[RankedMessage] = []
     for _, unit in sorted(ranked, key=lambda entry: entry[0]):
         if len(chosen) < WEIGHTS.inherited_messages:
@@ -83,7 +86,7 @@ def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
 def _attach_replies(hits: Sequence[RankedMessage]) -> list[list[RankedMessage]]:
     """Group each hit with the replies that the search has attached: they follow it in its chat, with the same score."""
     units: list[list[RankedMessage]] = []
-    expected = None
+    expected = None  # the score, agent, chat and number that a reply to the previous hit would have
     for hit in hits:
         row = hit.message
         above = units[-1][-1] if units else None

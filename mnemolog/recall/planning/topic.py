@@ -2,6 +2,9 @@
 
 A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
 the period is only a hint, since people tell of things later.
+
+To *select* a period is to recall its messages whatever their words. A *sitting* is a stretch of a conversation without
+a long pause. A *sparing* question is for a model that keeps its earlier contexts. Timestamps are in µs.
 """
 
 from __future__ import annotations
@@ -93,6 +96,7 @@ def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTa
         return topic
 
     if subject:
+        # If the best answer is among the chat's last messages, the model has it already.
         words = table.texts.scores(subject) * table.by_assistant
         is_in_history = words.any() and table.find_recent(question)[words.argmax()]
         return topic if is_in_history else topic._replace(wants_answer=True, subject=subject)
@@ -125,6 +129,8 @@ def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> 
         if (wording.is_about_talk and is_surely_past) or flag_periods(table.time, periods).any():
             days = _name_days(periods, languages, now.tzinfo) if mentions.names_days else []
             return Topic(periods, selects=True, days=days)
+
+    # The periods are only a hint, so a date without a year counts in every year.
     periods = [*last_time, *(period for choice in mentions.choices for period in choice)]
     if not mentions.names_days or text != question.text:  # The rest of a shortened query would lack its middle.
         return Topic(periods)
@@ -179,6 +185,7 @@ def flag_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
 
 
 def _list_years(times: NDArray[np.int64], now: datetime) -> range:
+    """Return the years that a date without one may mean: those of the messages, and one more on each side."""
     if not len(times):
         return range(now.year - 1, now.year + 1)
     first, last = (_EPOCH.year + int(time / DAY // 365.25) for time in (times.min(), times.max()))
@@ -196,10 +203,13 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
     ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
     if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
         ongoing = table.conversation[-1]
+
+    # Leave out the current sitting. With `now` added, it has no messages if the chat has been idle for long.
     in_ongoing = earlier & (table.conversation == ongoing)
     earlier &= ~(in_ongoing & (table.time >= _find_sitting(np.append(table.time[in_ongoing], now)).start))
     if not earlier.any():
         return []
+
     newest = np.flatnonzero(earlier & (table.time == table.time[earlier].max()))[-1]
     return [_find_sitting(table.time[earlier & (table.conversation == table.conversation[newest])])]
 

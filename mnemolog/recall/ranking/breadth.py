@@ -1,4 +1,8 @@
-"""Keep one sitting from taking all places, when a question is about a period or a subject with a long history."""
+"""Keep one sitting from taking all places, when a question is about a period or a subject with a long history.
+
+A *sitting* is here one conversation on one day (UTC). Scores have an entry for each message of the table, and -inf
+leaves a message out. No function changes the scores that it is given.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +15,26 @@ from mnemolog.recall.ranking.selection import number_copies
 from mnemolog.recall.weights import WEIGHTS
 
 LEADERS = 3
+"""How many of the best hits stay ahead of a promoted message."""
 
 
 def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) -> Scores:
     """Lower each score by `penalty` for each doubling of the better ones of its conversation and day."""
     places = np.flatnonzero(np.isfinite(scores))
-    keys = table.time[places] // DAY * len(table.conversations) + table.conversation[places]
-    ranks = number_copies(np.unique(keys, return_inverse=True)[1], scores[places].argsort().argsort())
+    sittings = table.time[places] // DAY * len(table.conversations) + table.conversation[places]
+    # Each message's rank in its sitting, 0 for the best. The double `argsort` turns scores into ordered integers.
+    ranks = number_copies(np.unique(sittings, return_inverse=True)[1], scores[places].argsort().argsort())
+
     spread = scores.copy()
     spread[places] -= penalty * np.log2(1 + ranks)
     return spread
 
 
 def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Scores) -> Mask:
-    """Return which of the user's messages are not far behind the best, in both words and strength."""
+    """Return which of the user's messages are not far behind the best, in both words and strength.
+
+    `words` has the keyword scores, and `strength` the relevance by which a gate admits messages (`selection.Reasons`).
+    """
     own = np.isfinite(scores) & ~table.by_assistant & np.isfinite(strength) & (words > 0)
     least_words, least_strength = (WEIGHTS.newest_match * signal[own].max(initial=0.0) for signal in (words, strength))
     clear: Mask = own & (words >= least_words) & (strength >= least_strength)
@@ -33,6 +43,7 @@ def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Sco
 
 def promote_newest(table: MessageTable, scores: Scores, matches: Mask) -> Scores:
     """Put the newest of the matches just behind the third hit, as it may say how the subject stands now."""
+    # Reversed, so that of equal timestamps `argmax` picks the message that was stored last.
     places = np.flatnonzero(matches & np.isfinite(scores))[::-1]
     if not len(places):
         return scores
@@ -53,6 +64,7 @@ def admit_behind_leaders(scores: Scores, places: Places, own_scores: Scores) -> 
 
 
 def _put_behind_leaders(scores: Scores, places: Places) -> Scores:
+    """Raise the scores at `places` to just below the last leader's. With too few hits, nothing changes."""
     promoted = scores.copy()
     leaders = select_top(scores, LEADERS)
     if len(leaders) == LEADERS:

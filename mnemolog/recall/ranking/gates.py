@@ -80,6 +80,8 @@ class PeriodGate:
 
 
 class _ThresholdGate:
+    """Admits the messages that reach the caller's similarity or repeat the query, and their replies."""
+
     def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
         question = query.plan.question
         reasons = _find_reasons(table, query, cosines, query.chance)
@@ -91,6 +93,8 @@ class _ThresholdGate:
 
 
 class _RelevanceGate:
+    """Admits the messages with a reason, and their replies. The strongest decides how many a prompt gets."""
+
     def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
         self._table = table
         self._reasons = _find_reasons(table, query, cosines, query.chance)
@@ -107,6 +111,8 @@ class _RelevanceGate:
 
 
 class _SparingGate:
+    """Admits only the few messages that stand out, for a model that keeps its earlier contexts."""
+
     def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None) -> None:
         self._table = table
         self._plan = query.plan
@@ -138,6 +144,7 @@ def _add_replies(table: MessageTable, messages: Mask) -> Mask:
     """Return some messages and their replies. An answer is a reply even to a request without a question mark."""
     previous = table.neighbours[PREVIOUS]
     is_reply = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
+    # A missing previous message is NONE (-1), which reads the appended False.
     with_replies: Mask = messages | (is_reply & np.append(messages, False)[previous])
     return with_replies
 

@@ -1,6 +1,8 @@
 """Order the messages that a gate has admitted. There is a function for each `Kind` of plan.
 
 For a prompt, equal texts count once, and a question stands for its short replies, which are attached to it.
+
+Messages are named by their positions in the table. A score of -inf leaves a message out.
 """
 
 from __future__ import annotations
@@ -81,6 +83,7 @@ def _choose_on_subject(ranking: Ranking, showable: Mask, count: int) -> Choice:
     on_subject = _find_on_subject(ranking)
     scores = _score_admitted(ranking, allowed, on_subject)
 
+    # The messages of a named day bypass the gate, and get places of their own.
     of_day = _list_named_day(ranking, showable)
     if len(of_day):
         scores = admit_behind_leaders(scores, of_day, ranking.scores)
@@ -128,6 +131,8 @@ def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
     whole: list[int] = []
     if most >= WEIGHTS.whole_places or plan.forces_whole:
         scores, whole = promote_answers(scores, partners, table.by_assistant | plan.forces_whole)
+
+    # The limit counts messages, and each answer comes with its request.
     admission = Admission(np.isfinite(pair_scores), 2 * min(most, WEIGHTS.answer_places), strength)
     return exchanges.choose(scores, admission, count)._replace(whole=whole)
 

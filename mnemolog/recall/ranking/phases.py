@@ -33,8 +33,11 @@ class Ranking(NamedTuple):
     table: MessageTable
     query: PreparedQuery
     cosines: Cosines | None
+    """None if the search is by words alone."""
     gate: Admitting
+    """Decides which messages are relevant enough to be hits. `scores` does not reflect its decision."""
     text_scores: Scores
+    """The part of the first phase's scores that comes from texts, without speaker, date, length and role."""
     scores: Scores
     is_identical: Mask
     """The messages whose text is the query's."""
@@ -56,6 +59,7 @@ async def rank_with_vectors(table: MessageTable, vectors: TableVectors, plan: Pl
     if query.weighted.tokens is None or plan.kind is Kind.ANSWER:
         return ranking
 
+    # The second phase needs the token vectors of the candidates and of their neighbours.
     candidates = _choose_candidates(ranking)
     nearby = np.unique(np.append(candidates, table.neighbours[:, candidates]))
     nearby = nearby[(nearby != NONE) & (table.embedded & ~table.find_recent(plan.question))[nearby]]
@@ -94,6 +98,7 @@ def _rescore(
 
     # Row 0 is empty. It stands for a neighbour that is missing, or has no tokens.
     matches = match_tokens(query_tokens, [b"", *tokens.values()])
+    # By position, a message's row in `matches`. The extra last entry is the one that NONE (-1) reads.
     row_of = np.zeros(len(ranking.scores) + 1, np.intp)
     row_of[list(tokens)] = range(1, len(matches))
 

@@ -4,6 +4,8 @@
    only if its replies are equal, too.
 2. A copy counts only if it could be shown itself. Only its row tells that, so the rows that are read are limited.
 3. If the query names a period in which the text was said, only the copies of that period count.
+
+A *place* is a message's index in the table.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ class RepeatFinder:
         if not copies:
             return list(hits)
 
+        # Read the copies with their short replies. A row is None if it may not be shown, and its copy is not counted.
         read_copies = _limit_copies(copies, hit_places[:_BEST_HITS], _COPIES_OF_BEST)
         read_copies |= _limit_copies(copies, hit_places[_BEST_HITS:], _COPIES_OF_OTHERS)
         units = {copy: [copy, *replies.get(copy, ())] for copy in chain(*read_copies.values())}
@@ -64,13 +67,18 @@ class RepeatFinder:
         if not repeated:
             return {}, {}
 
+        # The messages with one of these texts, oldest first.
         candidates = np.flatnonzero(self._showable & flag_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
+
+        # A short reply such as "Yes" is no event of its own. It counts only as a part of its question's exchange.
         exchanges, numbers = share_exchanges(table, self._showable)
         is_reply = np.zeros(len(self._showable), bool)
         is_reply[exchanges.places] = True
         is_reply[exchanges.questions] = False
         candidates = candidates[~is_reply[candidates]]
+
+        # The role goes into the lowest bit, so that equal numbers mean the same text, replies and role.
         numbers = 2 * numbers + table.by_assistant
         in_period = flag_periods(table.time, self._periods)
 

@@ -5,6 +5,9 @@
 3. Priors: the speaker and the date that the query names, the length, and the role.
 
 Neighbours are mixed in at the time of the search, so nothing that is stored of a message comes from another.
+
+A *lone* message is the only one of its conversation, or the user's only one there. *Late interaction* is the second
+phase (`phases`), which compares tokens. The numbers are in `weights`.
 """
 
 from __future__ import annotations
@@ -68,7 +71,10 @@ def measure_trust(table: MessageTable) -> float:
 
 
 def standardise(scores: Scores, hidden_variance: float = 0.0) -> Scores:
-    """Return how many standard deviations each score is above the mean."""
+    """Return how many standard deviations each score is above the mean.
+
+    `hidden_variance` is what the scores lack because the index has not compared every message (see `Cosines`).
+    """
     if not len(scores):
         return scores
     centred: Scores = scores - scores.mean()
@@ -93,13 +99,15 @@ def score_neighbours(table: MessageTable, scores: Scores, lone: Mask) -> Scores:
     A message's own score replaces missing neighbours, so a lone one loses nothing.
     """
     fallback_scores = WEIGHTS.alone * scores
-    answers = np.append(table.asks, False).take(table.neighbours[PREVIOUS])
+    # NONE is -1, so a message without a previous one reads the appended False.
+    follows_question = np.append(table.asks, False).take(table.neighbours[PREVIOUS])
+
     total = np.zeros(len(scores))
     for side, (neighbours, weight) in enumerate(zip(table.neighbours, WEIGHTS.neighbours, strict=True)):
         neighbour_scores = scores.take(neighbours)
         np.copyto(neighbour_scores, fallback_scores, where=neighbours == NONE)
         np.maximum(neighbour_scores, fallback_scores, out=neighbour_scores, where=lone)
-        neighbour_scores *= np.take([weight, WEIGHTS.after_question], answers) if side == PREVIOUS else weight
+        neighbour_scores *= np.take([weight, WEIGHTS.after_question], follows_question) if side == PREVIOUS else weight
         total += neighbour_scores
     return total
 
@@ -118,6 +126,7 @@ def score_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Scores
     """Favour the messages of the periods that the query names, and less those of the days around them."""
     scores = np.zeros(len(times))
     for start, end in periods:
+        # The days before and after the period, rounded up, in half-lives. Both are 0 inside it.
         early = np.maximum(-((times - start) // DAY), 0) / WEIGHTS.half_life_before
         late = np.maximum((times - end) // DAY + 1, 0) / WEIGHTS.half_life_after
         scores = np.maximum(scores, WEIGHTS.date * np.exp2(-early - late))

@@ -1,6 +1,8 @@
 """Decide which candidates may enter a prompt, and which copy of a text represents the others.
 
 The functions take arrays with one entry for each candidate. They need no texts.
+
+`texts` has a small number for each candidate, which is equal for the copies of one text.
 """
 
 from __future__ import annotations
@@ -52,7 +54,11 @@ def weigh_reasons(
     *,
     chance: Chance = UNKNOWN_CHANCE,
 ) -> Reasons:
-    """Return the reasons. Words stand in for a missing cosine, and equal texts count once for the mean."""
+    """Return the reasons. Words stand in for a missing cosine, and equal texts count once for the mean.
+
+    `coverage` is the share of the query that each candidate's words match. `embedded` flags those with a vector, and
+    `is_repeat` those to leave out of the mean. `chance` has the query's cosines with unrelated texts.
+    """
     by_words_alone = WEIGHTS.coverage_alone * coverage
     if cosines is None:
         return Reasons(np.full(len(coverage), np.nan), by_words_alone, by_words_alone)
@@ -61,6 +67,7 @@ def weigh_reasons(
     counted = np.where(counted == NOT_COMPARED, cosines.hidden_mean, counted)
     # A match counts like an unrelated text, or each message on a subject would weaken the others.
     mean = np.where(counted < chance.level, counted, chance.usual).sum() / (len(counted) + WEIGHTS.unseen_texts)
+
     by_words = WEIGHTS.coverage * coverage
     strength = (cosines.plain - mean) / (1 - mean) + by_words
     if small_talk_level > max(mean, 0):
@@ -85,6 +92,7 @@ def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Pl
 
     A higher `preference` comes first, and then the later candidate.
     """
+    # After sorting, the copies of a text form a run. A rank is the distance from the start of that run.
     order = np.lexsort((preference, texts))[::-1]
     ascending = -texts[order]
     numbers = np.empty(len(texts), np.intp)
@@ -97,6 +105,8 @@ def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64])
     highest = np.full(texts.max(initial=0) + 1, np.iinfo(np.int64).min)
     np.maximum.at(highest, texts, preference)
     preferred = np.flatnonzero(preference == highest[texts])
+
+    # Of equally preferred copies, the last one wins.
     last = np.zeros(len(highest), np.intp)
     np.maximum.at(last, texts[preferred], preferred)
     representatives: Places = preferred[last[texts[preferred]] == preferred]

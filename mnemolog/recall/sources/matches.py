@@ -15,6 +15,7 @@ from mnemolog.recall.ranking.phases import Ranking
 from mnemolog.recall.ranking.stray_secrets import drop_stray_secrets
 
 _MOST_ROWS = 2_000
+"""The cap on how many candidates a round chooses when it reads ahead."""
 
 
 async def collect_matches(history: History, ranking: Ranking, among: Mask) -> list[RankedMessage]:
@@ -38,6 +39,7 @@ async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[R
         choice = choose_best(ranking, showable, count)
         scores = _score_hits(choice, limit)
 
+        # The choice holds if the hits may be shown, and so may the strongest match, which has set their number.
         wanted = deciding = [*scores, *choice.strongest[:1]]
         if hidden:  # Reading ahead keeps the rounds few if most messages are hidden.
             copies = _list_unread_copies(ranking, hidden, rows)[:count]

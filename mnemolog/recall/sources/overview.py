@@ -34,8 +34,12 @@ def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
     places = np.flatnonzero(among & ~table.by_assistant)[::-1]
     places = places[np.argsort(-table.time[places], kind="stable")]
     asks = table.asks[places]
-    turns = np.where(asks, np.cumsum(asks) * WEIGHTS.statements_per_question, np.cumsum(~asks))
-    places = places[np.lexsort((asks, turns))[:_READ_MESSAGES]]
+
+    # Interleave both kinds: the nth question follows the (n * statements_per_question)th of the other messages.
+    ranks = np.where(asks, np.cumsum(asks) * WEIGHTS.statements_per_question, np.cumsum(~asks))
+    places = places[np.lexsort((asks, ranks))[:_READ_MESSAGES]]
+
+    # A message that belongs to an exchange brings all of it, so a unit may be listed more than once.
     exchanges = find_exchanges(table, among).keep(np.isin(np.arange(len(table)), places))
     units = {place: unit for unit in map(exchanges.list_places, range(len(exchanges.starts))) for place in unit}
     return [units.get(place, [place]) for place in places.tolist()]
@@ -44,6 +48,9 @@ def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
 async def collect_overview(history: History, among: Mask, limit: int) -> list[RankedMessage]:
     """Return the user's newest `limit` messages or exchanges that may be shown, without copies and small talk."""
     units = _list_own_messages(history.table, among)
+
+    # Units are keyed by their speakers and texts, so that only the newest copy stays. Pages are larger than the limit,
+    # because some units are dropped.
     chosen: dict[tuple[str, ...], list[MessageRow]] = {}
     for start in range(0, len(units), 2 * limit):
         page = units[start : start + 2 * limit]

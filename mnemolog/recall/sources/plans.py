@@ -51,11 +51,14 @@ def list_plan_candidates(
     for day in days:
         start = from_datetime(datetime(day.year, day.month, day.day, tzinfo=zone))
         is_recent |= (start - _NOTICE_DAYS * DAY <= table.time) & (table.time < start + DAY)
+
+    # The table has no texts, so its index of terms finds the messages with a word or a number for one of the days.
     places = np.flatnonzero(among & is_recent)
     if len(places):
         numbers = [word for day in days for word in (*name_day(day, ()).numbers, f"{day.day:02}")]
         codes = [terms(numbers, asked=True, whole=True), *(_list_day_terms(day.weekday()) for day in days)]
         places = places[table.texts.count_terms(np.concatenate(codes))[places] > 0]
+
     # The user's messages come first, because an assistant says "today" in many replies.
     order = np.lexsort((-places, -table.time[places], table.by_assistant[places]))
     return list(places[order[:_READ_MESSAGES]].tolist())

@@ -24,9 +24,11 @@ from mnemolog.recall.sources.room import may_leave_room
 
 _ENDING_MESSAGES = 4
 _OPENING_TURNS = 2
+"""After this many turns of the user, a chat no longer gets the last chat's ending."""
 _BEGINNING_CHARACTERS, _END_CHARACTERS = 180, 120
 _LAST_SENTENCE_CHARACTERS = 200
 _WORD_AT_END, _WORD_AT_START = re.compile(r"\s\S{0,20}\Z"), re.compile(r"\A\S{0,20}\s")
+"""The last and the first word of a slice, which the slicing may have cut in half."""
 
 
 async def collect_recent(
@@ -38,6 +40,7 @@ async def collect_recent(
         return []
 
     table = history.table
+    # `newest`, `ending` and `places` are positions in the table. Calls of tools (`is_step`) stay out.
     newest = select_top(np.where(among & ~table.is_step, table.time, -np.inf), question.limit).tolist()
     ending = _list_ending(history, newest, question)
     places = [place for place in newest if place in ending or (has_room and not table.by_assistant[place])]
@@ -46,6 +49,7 @@ async def collect_recent(
     hits: dict[str, RankedMessage] = {}
     for place in filter(shown.__contains__, places):
         source: Source = "ending" if place in ending else "recent"
+        # The timestamp serves as the score, so sorting by score puts the newest first.
         hit = RankedMessage(_shorten(shown[place]), int(table.time[place]), source=source)
         for line in _add_question(history, place, hit, shown):
             hits[line.message["id"]] = line
@@ -71,6 +75,7 @@ def _list_ending(history: History, newest: Sequence[int], question: MessageQuest
     """Return the last other chat's final messages; none once the ongoing chat has a subject of its own."""
     table = history.table
     in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
+    # The current turn may be stored already, and does not count.
     earlier_turns = np.count_nonzero(in_ongoing & ~table.by_assistant) - (table.find_open_turn(question) != NONE)
     if earlier_turns >= _OPENING_TURNS:
         return []

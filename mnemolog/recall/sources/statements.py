@@ -6,6 +6,9 @@
 3. A later statement of the same kind, such as another home, may change an earlier one, which is shown only with it.
 4. Rows are read as for any hit, so withdrawn, erased and filtered messages stay out. So do secrets and logs.
 5. A short reply such as "Peanuts." comes with the question that it answers.
+
+Such a message is a *statement*. A *probe* is a linear classifier on a vector (`calibration.fitting`), and a *log* is a
+series such as "I walked 6,200 steps today". A context is *crowded* if its matches alone fill the budget.
 """
 
 from __future__ import annotations
@@ -37,11 +40,13 @@ from mnemolog.recall.sources.room import estimate_line, may_leave_room
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUNDS = 5
+"""How often statements are chosen and read, at most. A round is repeated if a chosen one may not be shown."""
 _RESERVES = 1.25
 """A crowded context is offered statements for this multiple of their reserve, as some are matches already."""
 _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
 """A turn's candidates in a long history: the best in each of two directions, and the newest."""
 _ALL_UP_TO_MESSAGES = 250
+"""If the user has no more messages than this, all are candidates."""
 
 
 async def rank_statements(
@@ -82,7 +87,7 @@ async def _find_statements(history: History, among: Mask, calibration: Calibrati
 
 def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
     """Return where a turn's statements lie among the vectors: those that rank high, and any clear facts or changes."""
-    probes = calibration.message_probes[:, :-1]
+    probes = calibration.message_probes[:, :-1]  # without the intercepts, which change no order
     needs = np.maximum(calibration.probe_turn(encoding.vector), 0)
     need = WEIGHTS.needed_kind * needs @ probes[TOLD_KINDS]
     similarity = WEIGHTS.statement_cosine / (1 - encoding.chance.usual) * np.asarray(encoding.vector)
@@ -93,12 +98,18 @@ class StatementRanking:
     """One turn's choice among some statements. A statement's *number* is its index in `places`."""
 
     def __init__(self, history: History, places: Places, turn: Matrix, cosines: Scores, count: int) -> None:
+        """Choose the `count` best of the statements at `places`, which are positions in the table, oldest first.
+
+        `turn` says how much the turn needs each kind of fact. `cosines` has an entry for each message of the table.
+        """
         self._history = history
         self._table = history.table
         self._places = places
         self._count = count
         self._is_left = np.ones(len(places), bool)
+        """By number: False once reading has ruled a statement out."""
         self._shown: dict[int, list[MessageRow]] = {}
+        """By number, the rows to show for a statement that was read: its question, if it needs one, and itself."""
 
         values = np.array([history.probes.values[place] for place in places.tolist()])
         self._in_first_person = np.array([place in history.probes.in_first_person for place in places.tolist()])
@@ -136,6 +147,7 @@ class StatementRanking:
         return self._list_hits()
 
     def _list_hits(self) -> list[RankedMessage]:
+        """Return the groups' rows. `only_with` keeps a statement out of a context that lacks its later changes."""
         hits: dict[str, RankedMessage] = {}
         for rank, group in enumerate(self._groups):
             later_ids: tuple[str, ...] = ()
@@ -155,6 +167,7 @@ class StatementRanking:
         """Return the best groups whose statement may be short enough to displace a match, up to so many tokens."""
         groups = []
         for group in self._groups:
+            # A group is newest first, so its last member is the statement that was chosen.
             length = int(self._table.length[self._places[group[-1]]])
             may_be_cut = length > UNCUT_CHARACTERS
             if tokens > 0 and (may_be_cut or estimate_line(length) <= WEIGHTS.short_statement_tokens):

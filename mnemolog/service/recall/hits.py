@@ -1,4 +1,7 @@
-"""Merge the hits of a context's searches."""
+"""Merge the hits of a context's searches.
+
+A turn has up to three searches: for itself, for the earlier request that it may continue, and for the whole thread.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ class Hits(NamedTuple):
         )
 
     def exclude(self, versions: Container[tuple[str, int]]) -> Hits:
-        """Return the hits without those whose id and version are among `versions`."""
+        """Return the hits without those whose id and version are among `versions`. A message always has version 1."""
         return Hits(
             [row for row in self.pinned if (row["id"], get_version(row)) not in versions],
             [hit for hit in self.memories if (hit.memory["id"], get_version(hit.memory)) not in versions],
@@ -65,7 +68,10 @@ class Hits(NamedTuple):
 def merge_searches(
     searches: Sequence[QueryHits], pinned: list[MemoryRow], previous: Sequence[RankedMessage], request: ContextRequest
 ) -> Hits:
-    """Return the hits of all searches, each source's best first, without those that the request excludes."""
+    """Return the hits of all searches, each source's best first, without those that the request excludes.
+
+    `previous` has the last messages of the previous conversation, if the request asks for them.
+    """
     unasked = sorted((hit for search in searches for hit in search.unasked), key=lambda hit: -hit.score)
     hits = Hits(pinned, _merge_memories(searches, request), [*_merge_messages(searches, previous), *unasked])
     return hits.exclude({(item.id, item.version) for item in request.exclude})

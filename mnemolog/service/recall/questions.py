@@ -1,4 +1,8 @@
-"""Turn the request for a context into the questions to search: the turn's own, and those that it may continue."""
+"""Turn the request for a context into the questions to search: the turn's own, and those that it may continue.
+
+A *thread* is the user's turns since the request that they continue. *Statements*, what users have said about
+themselves, and recent messages come *unasked*: they need not match. A *look-up* is a search that the model asks for.
+"""
 
 from __future__ import annotations
 
@@ -75,6 +79,7 @@ async def list_questions(
     if threads:
         first = _ask_about(question, threads[0])
     elif statements and question.text:
+        # Small talk is not searched for, but still gets what comes unasked.
         first = replace(question, is_greeting=True, with_shared=False)
     else:
         return []

@@ -6,6 +6,9 @@
    filtered or forgotten, or whose memory was removed. Its sources are its chat, what it was given, and the sources of
    any given answer whose words it has taken over.
 4. A text that is only guessed to be a secret, or that an edit has replaced, hides only the answers with its words.
+
+An answer's `given` lists the memories and messages that were in its prompt. In a row, `group` is the chat, `invoker`
+the user, and `piece` is present once learning has read the message.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ from mnemolog.service.recall.outdated import Outdated, find_corrections
 from mnemolog.service.recall.source_filter import SourceFilter
 
 _NEWEST_MESSAGES = 60
+"""How many of the newest messages are checked for rules 1 and 2."""
 _CHAT_MESSAGES = 200
 """A longer chat is not checked, so its answers stay out."""
 _MOST_HOPS, _MOST_SOURCES = 3, 300
@@ -45,6 +49,7 @@ class RecentFilter:
         self._where = where
         self._messages: dict[str, MessageRow] = {}
         self._memories: dict[str, MemoryRow] = {}
+        """All rows that were loaded, by id. A source that is in neither map counts as deleted."""
         self._find_words = cache(find_words)
 
     async def select(self, hits: Sequence[RankedMessage]) -> list[RankedMessage]:
@@ -108,6 +113,7 @@ class RecentFilter:
     def _trace_words(self, answer: MessageRow, source_ids: set[str]) -> set[str]:
         """Return what was given to the other answers from which one may have a word that its user has not said."""
         sources = [self._messages[identifier] for identifier in source_ids if identifier in self._messages]
+        # A relay is an earlier answer whose own sources are not all followed yet.
         relays = [row for row in sources if not _list_given(row) <= source_ids]
         if not relays:
             return set()
@@ -129,6 +135,7 @@ class RecentFilter:
             self._memories.update((row["id"], row) for row in memories if row["invoker"] in {user, SHARED})
 
         if missing := ids - self._messages.keys() - self._memories.keys():
+            # If the shared memories cannot be read, this retries with the user's own. Any one message names the owner.
             await self._ports.sharing.read_sources(read, missing, list(self._messages)[:1])
 
     async def _find_filtered(self) -> set[str]:
@@ -151,6 +158,8 @@ class RecentFilter:
         messages = [row for row in self._messages.values() if row["id"] in source_ids]
         secrets = await self._ports.search.find_secrets(self._scope, messages)
 
+        # Rule 3 needs all sources to be allowed, and rule 4 no shared word with a doubtful one. An edit withdraws
+        # messages by a kind of undo, an abandonment.
         withdrawn = {row["id"]: row.get("undo", "") for row in messages if row.get("withdrawn")}
         replaced_ids = {identifier for identifier, undo in withdrawn.items() if is_abandonment(undo)}
         allowed_ids = self._list_current() - hidden_ids - secrets.sure - (withdrawn.keys() - replaced_ids)
@@ -176,6 +185,7 @@ class RecentFilter:
 def _select_ids(
     rows: Sequence[MessageRow], filtered_chats: set[str], since: int, clean_answer_ids: set[str]
 ) -> set[str]:
+    """Return the ids of the rows that pass all rules. `since` is the timestamp of the last request to forget."""
     ids = set()
     for row in rows:
         is_clean = row["role"] != "ASSISTANT" or row["id"] in clean_answer_ids
@@ -197,6 +207,7 @@ def _is_complete(chat: Sequence[MessageRow]) -> bool:
     for row in chat:
         if row.get("regenerated") and row.get("question") in numbers:
             explained.update(range(numbers[row["question"]], row["number"]))
+    # Numbers count from 0, so there is no gap exactly if there are more of them than the highest.
     return len(explained) > max(explained, default=0)
 
 
