@@ -2,6 +2,8 @@
 
 A conversation's row is ranked by the timestamp of its newest message. An erasure does not say which remaining message
 is the newest, so it ranks the row `UNDATED`, above all others, until the next message. Every page checks these rows.
+
+An index entry is (timestamp, key, row). The cursor `(timestamp, "")` lies just before all entries of that timestamp.
 """
 
 from __future__ import annotations

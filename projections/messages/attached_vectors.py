@@ -4,6 +4,9 @@
 2. Each attachment begins with a checksum of the model's name and its own bytes. A damaged attachment, or one of another
    model, counts as missing and is replaced.
 3. Once all messages of a block have vectors, the vectors are also stored as a block, quantised to int8.
+
+An *attachment* is a named binary value that the store keeps with a row. A *block* is a stored cache for a *span* of
+consecutive rows (`words.blocks`). A *place* is a message's index in the owner's table.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ _BLOCK_NAME = "vectors"
 _STORED_FLOAT = np.dtype("<f2")
 _CHECKSUM_BYTES = 4
 _SAMPLE_MESSAGES = 16
+"""`has_any` looks at about this many evenly spaced messages, starting with the newest."""
 _PAGE_MESSAGES = 500
 _LARGEST_CODE = 127
 _SCANNED_NUMBERS = 1 << 16
@@ -84,10 +88,12 @@ class _Matrix:
         self._table = table
         self._shelf = BlockShelf(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
+        """The spans whose block of vectors is not yet loaded or written, each with its places."""
         self._looked_up = 0
         """All messages before this position have been looked up at least once."""
         self._codes = np.zeros((0, 0), np.int8)
         self._scales = np.zeros(0, np.float32)
+        """The vector at a place is `_codes[place] * _scales[place]`. The table may be shorter or longer than these."""
 
     @property
     def size(self) -> int:
@@ -133,6 +139,8 @@ class _Matrix:
             # A matrix product would take all cores.
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), vectors)
         cosines[:, :row_count] *= self._scales[:row_count]
+
+        # The weighted vector is first and the plain one last. A single vector serves as both.
         return Cosines(cosines[0], cosines[-1])
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:

@@ -3,6 +3,8 @@
 These are the cosines of the nearest messages, of the best by words, and of the neighbours of both. A sample represents
 all other messages, because the ranking measures a cosine in standard deviations over the owner's messages. So no reader
 holds a vector in memory.
+
+A *place* is a message's index in the owner's table, and a *point* is its entry in the vector index.
 """
 
 from __future__ import annotations
@@ -21,15 +23,18 @@ _ALL_UP_TO_MESSAGES = 400
 """A history up to this size is compared in full, since selecting candidates would fetch as many cosines."""
 _NEAREST_MESSAGES = 128
 _MOST_NEAREST_MESSAGES = 2_048
+"""A search for the nearest messages stops widening once it has asked for this many."""
 _BEST_BY_WORDS = 96
 _NEWEST_MESSAGES = 16
 _WITH_NEIGHBOURS = 24
+"""So many of the best messages of each ranking bring their neighbours."""
 _SAMPLE_MESSAGES = 64
 _MOST_NAMED_MESSAGES = 5_000
 """The most message ids sent to the index in a search that is limited to a conversation or a period. The newest win."""
 _FIRST_PAGE_MESSAGES = 64
 _PAGE_MESSAGES = 2_000
 _PLACE_BYTES = 80
+"""About what an entry of `_Points._places` takes in memory."""
 
 
 class IndexedVectors:
@@ -82,6 +87,8 @@ class _Points:
             if not len(unmarked):
                 return
 
+            # The points that no flag accounts for. If they suffice for all remaining messages, or there are none, no
+            # further lookup is needed.
             unexplained = await self._index.count_messages(self._scope) - np.count_nonzero(embedded)
             if unexplained >= len(unmarked):
                 embedded[unmarked] = True
@@ -99,6 +106,7 @@ class _Points:
         places = sample = np.flatnonzero(table.embedded)
         if len(places) > _ALL_UP_TO_MESSAGES:
             nearest = await self._find_nearest(vectors[0])
+            # The seed is fixed, so that a repeated search gives the same scores.
             sample = np.setdiff1d(np.random.default_rng(0).choice(places, _SAMPLE_MESSAGES, replace=False), nearest)
             places = np.union1d(sample, await self._choose_candidates(query, nearest))
 
@@ -106,6 +114,7 @@ class _Points:
         answers = await asyncio.gather(
             *(self._index.compare_messages(self._scope, vector, len(ids), ids) for vector in vectors)
         )
+        # The first row is for the weighted vector and the last for the plain one. They may be the same row.
         cosines = np.full((len(vectors), len(table)), np.nan)
         for row, answer in zip(cosines, answers, strict=True):
             row[self._find_places(answer)] = list(answer.values())
@@ -126,6 +135,7 @@ class _Points:
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
         ids = self._list_ids(places)
+        # The index returns only cosines. For a unit vector, the product is the cosine times the direction's length.
         lengths = np.linalg.norm(directions, axis=1).clip(min=np.finfo(np.float32).tiny)
         units = (directions / lengths[:, None]).tolist()
         answers = await asyncio.gather(
@@ -161,6 +171,7 @@ class _Points:
         # The overall nearest messages may include none of a small selection, so search that selection, too.
         parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
         rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
+
         neighbours = [table.neighbours[:, ranking[:_WITH_NEIGHBOURS]].ravel() for ranking in rankings]
         places = np.unique(np.concatenate([*rankings, *neighbours]))
         candidates: Places = places[(places != NONE) & table.embedded[places]]

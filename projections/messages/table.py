@@ -1,4 +1,9 @@
-"""An append-only column table of one owner's messages, with the data that ranking needs but without texts."""
+"""An append-only column table of one owner's messages, with the data that ranking needs but without texts.
+
+A message's *place*, or position, is its index in every column. Its *speech* is what a user or an assistant said in it,
+without tool calls and the like. A *block* stores the columns of a run of messages, so a new or changed column needs a
+higher `words.blocks.FORMAT`.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +28,17 @@ Mask = NDArray[np.bool_]
 Places = NDArray[np.intp]
 
 NONE = -1
+"""No message. As an index it reads an array's last entry, so callers mask the result or append a dummy entry."""
 PREVIOUS, NEXT = 0, 2
+"""Rows of `MessageTable.neighbours`. The row after each has the messages at a distance of two."""
 _ROW_BYTES = 200
 _FEW_ROWS = 8
+"""Up to this many new rows are compared with a column one by one, which needs no sorting."""
 _COLUMNS = (
     *("number", "time", "length", "hash", "folded_hash", "turn_hash"),
     *("by_assistant", "asks", "is_abridged", "names_question", "is_step"),
 )
+"""The columns that are taken from blocks as they are. Each is an attribute of `MessageTable`."""
 
 
 def label_text(row: Row, speech: str) -> str:
@@ -102,7 +111,21 @@ def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
 
 
 class MessageTable:
-    """The messages that have speech, in the order in which they were stored."""
+    """The messages that have speech, in the order in which they were stored.
+
+    Each column is an array with an entry for each message:
+
+    conversation, speaker  the numbers that `conversations` and `speakers` give to their names
+    number                 the message's number in its conversation
+    time                   when it was said, in µs
+    length, hash           the bytes of its speech, and their hash
+    folded_hash            the hash of its speaker's name and speech, ignoring case and spacing
+    turn_hash              the hash of its question's id if it `names_question`, or else of its own
+    is_step                it names its question, and calls a tool
+    asks                   it contains a question
+    embedded               it is known to have a vector; `TableVectors` sets this
+    is_abridged            long values of its metadata were left out
+    """
 
     def __init__(self, blocks: Sequence[Fields] = ()) -> None:
         """Start with the messages in `blocks`, which are results of `make_block_fields`."""
@@ -121,10 +144,11 @@ class MessageTable:
         self._metadata = Metadata([])
         self._omitted_keys: set[str] = set()
         self.text_number = np.zeros(0, np.int64)
-        """Equal for a speaker's texts that differ only in case and spacing. All but the first are repeats."""
+        """The position of a speaker's first text that is equal but for case and spacing. The others are repeats."""
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """Each message's previous, second previous, next and second next message, as positions or NONE."""
         self._last_number: dict[str, int] = {}
+        """By conversation, the number of its last message, with or without speech."""
         self._append_columns(blocks)
 
     def __len__(self) -> int:
@@ -172,6 +196,7 @@ class MessageTable:
 
     def sort_by_chat(self, places: Places) -> Places:
         """Return ascending positions chat by chat. A question is followed by its answer, and then by its steps."""
+        # One integer that sorts like the tuple (conversation, turn, is_step).
         keys = (self.conversation[places] * len(self) + self.turn[places]) * 2 + self.is_step[places]
         return places[np.argsort(keys, kind="stable")]
 

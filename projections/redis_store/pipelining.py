@@ -33,6 +33,7 @@ class ReadPipeline:
     def __init__(self, wire: RedisTransport) -> None:
         self._wire = wire
         self._open_batches: dict[str | bytes, _Batch] = {}
+        """By a partition's checkpoint key, the batch that reads can still join."""
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script whose first key is its partition's checkpoint, and return its reply. Raises Unavailable."""
@@ -47,7 +48,7 @@ class ReadPipeline:
 
         if batch.error is not None:
             raise batch.error
-        if not batch.replies:
+        if not batch.replies:  # The sender was cancelled.
             return await self.run(script, keys, *arguments)
         return batch.replies[place]
 

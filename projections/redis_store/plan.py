@@ -6,6 +6,9 @@
    with the last row of its index.
 3. `Drop` deletes the row, its places and the blocks that cover them. The files of Redis contain the
    row until they are rewritten, which `files.py` takes care of.
+
+A *place* is a row's entry in an index: the index's name and a score. A row has at most one in each *family* of indexes.
+A *block* is cached search data for a range of an index's scores (`words/blocks.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Read everything in a SQLite store, for an audit: rows with their places, indexes with their members and sizes."""
+"""Read everything in a SQLite store, for an audit: rows with their places, indexes with their members and sizes.
+
+A *place* is a row's entry in an index. A row has at most one in each *family* of indexes. The store has only one
+partition, so that argument is ignored.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ _PLACES = (
 _MEMBERS = """
 SELECT p.score, coalesce(r.key, '') FROM view_places p LEFT JOIN view_rows r ON r.id = p."row" WHERE p."index" = ?
 """
+"""The outer joins here and above keep a place whose row or index is missing, so that the audit sees the damage."""
 
 
 class SqliteDump:
@@ -83,6 +88,7 @@ class SqliteDump:
 
 
 def _read_places(place_rows: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
+    """Return a row's index name and score by family, from its results of `_PLACES`."""
     return {family: (index or "", score) for _, family, index, score in place_rows}
 
 

@@ -1,4 +1,7 @@
-"""The SQL that reads a page of an index from the tables of `SqliteStore`."""
+"""The SQL that reads a page of an index from the tables of `SqliteStore`.
+
+`view_places` has the entries of all indexes. CROSS JOIN makes SQLite read that table first, and then look up the rows.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,13 @@ SELECT score, key, fields, checksum FROM view_places CROSS JOIN view_rows ON id 
 WHERE {OF_INDEX} AND score {{on}} (SELECT score FROM first) ORDER BY score {{order}}, key {{order}} LIMIT ?2
 OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {OF_INDEX} AND score {{before}} (SELECT score FROM first))
 """  # noqa: S608 -- ours
-"""A page at a large offset. It skips in `view_places`, and reads only the skipped rows that tie with its first row."""
+"""A page at a large offset. It skips in `view_places`, and reads only the skipped rows that tie with its first row.
+
+The parameters are the index's name (?1), the limit (?2), and the number of rows to skip (?3).
+"""
 _NOT_IN = """ AND NOT (p.score < ? AND EXISTS (SELECT 1 FROM view_places
 WHERE "index" = (SELECT id FROM view_indexes WHERE name = ?) AND score = p.score AND "row" = p.row))"""
+"""Excludes the rows below a score that another index has too. The parameters are that score and the index's name."""
 _DEEP_OFFSET = 128
 _MAX_INTEGER = (1 << 63) - 1
 
@@ -37,7 +44,9 @@ class PageQuery(NamedTuple):
     newest_first: bool
     matches: tuple[Match, ...]
     after: tuple[int, str] | None
+    """The score and key of the entry after which the page begins."""
     unwanted: tuple[tuple[str, int], ...]
+    """Pairs of an index's name and a score, below which that index's rows are left out."""
 
     @property
     def is_filtered(self) -> bool:

@@ -3,6 +3,8 @@
 1. Usually the index has passed the scope's last change, and nothing else is checked.
 2. Otherwise the memories changed since its checkpoint are looked up in it: the indexer gives a few short texts of each
    owner priority over earlier texts of others.
+
+A *scope* is a tenant, an agent and a user. The index's *checkpoint* is the log offset of the next fact to index.
 """
 
 from __future__ import annotations

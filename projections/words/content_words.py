@@ -22,6 +22,7 @@ _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 _FULL_STOPS = "\u0589\u06d4\u0964\u0965\u0f0d\u104b\u1362\u17d4\u3002\uff01"
 """Those of Armenian, Urdu, the scripts of India, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
 _SENTENCE_END = re.compile(f"(?<=[.!?\u061f])\\s+|(?<=\uff1f)|[\n{_FULL_STOPS}]")
+"""Space after ".", "!" or "?", a line break, or another script's full stop. Question marks stay in their sentence."""
 _SPACE = re.compile(r"\s")
 _SPELLING = re.compile(f'([{UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
 """Captures either a run of a script without spaces, or a word as it is written, such as "ann@example.com"."""

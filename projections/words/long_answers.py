@@ -2,6 +2,9 @@
 
 Comparing each claim of a long source with each chunk of a long answer would cost their product. An index of the
 answer's words finds the sentences that share most with a claim, and only their chunks are compared.
+
+A *claim* is a sentence of a text that is being erased or undone. An answer *repeats* it in words that its question
+lacks, or *confirms* it in the question's words (`repeats`).
 """
 
 from __future__ import annotations
