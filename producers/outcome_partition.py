@@ -6,6 +6,8 @@
 1. An outcome is written after its command. So its search starts at the timestamp that the broker gave the command.
 2. Each record that is read is offered to all receipts, so every search skips the ranges that have been read.
 3. Two brokers' clocks may differ. So while a search finds nothing, its start moves back at a fixed rate.
+
+An *outcome* says whether a command was accepted. A *receipt* is the publisher's handle for a command that it has sent.
 """
 
 from __future__ import annotations
@@ -25,6 +27,8 @@ _MAX_RANGES = 100
 
 @dataclass(slots=True)
 class _Search:
+    """The offset at which one receipt's search began, and the time that it has waited, which moves that back."""
+
     start: int
     waited_seconds: float = 0.0
 
@@ -46,6 +50,7 @@ class OutcomePartition:
         self._oldest = oldest
         self._fetch_offset = fetch_offset
         self._read: list[range] = []
+        """The offsets that were read, as sorted ranges that do not touch."""
         self._searches: WeakKeyDictionary[Receipt, _Search] = WeakKeyDictionary()
         self._lookup: _Lookup | None = None
 
@@ -75,10 +80,12 @@ class OutcomePartition:
             del merged[1 if offsets.start in merged[0] else 0]  # never the range that a search is extending
         self._read = merged
 
+        # If all is read from the last lookup up to here, that lookup also serves the commands sent until `last_ms`.
         if self._lookup is not None and self._skip_read(self._lookup.offset) == offsets.stop:
             self._lookup.last_ms = max(self._lookup.last_ms, last_ms)
 
     def _find_start(self, sent_ms: int) -> int:
+        """Return an offset at or before the first record of a time, reusing the last lookup if it is near enough."""
         if self._lookup is None or not self._lookup.first_ms <= sent_ms <= self._lookup.last_ms + _NEARBY_MS:
             self._lookup = _Lookup(max(self._oldest, self._fetch_offset(sent_ms)), sent_ms, sent_ms)
         return self._lookup.offset

@@ -4,6 +4,8 @@
 2. A grant expires. If the file names a server (`url`), the next grant is requested after half of its lifetime, then
    every minute until the server answers. Publishing only waits for it if the old grant has expired.
 3. This needs the library `cryptography` (the extra `audit`).
+
+A *grant* is the key's certificate: an authority's signed word that the key may sign for a tenant as an actor.
 """
 
 from __future__ import annotations

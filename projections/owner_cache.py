@@ -45,7 +45,9 @@ class _Entry(Generic[_T]):
     partition: int
     size: int = 0
     idle: int = 0
+    """The number of checks since the last search began."""
     searches: int = 0
+    """How many searches are using the entry now."""
     is_suspect: bool = False
     """Whether the last check overlapped a search, which may have read its rows before an erasure."""
 

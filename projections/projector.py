@@ -69,6 +69,8 @@ def drop_partial_command(records: Sequence[FactRecord], limit: int) -> Sequence[
 
     The last facts of a command may have been erased; then the first fact of another command ends it.
     """
+    # A fact's headers have its command's position (`source`), its `index` among that command's facts, and their
+    # `count`.
     last = records[-1].headers if records else {}
     if not is_full_page(records, limit) or "index" not in last or int(last["index"]) + 1 == int(last["count"]):
         return records
@@ -98,6 +100,7 @@ class Projector:
         self._partition = partition
         self._on_applied = applied
         self._checkpoint: Checkpoint | None = None
+        """None means that the next step must read the store's checkpoint again."""
         self._next_batch: _PreparedBatch | None = None
         self._log_end = 0
 
@@ -164,6 +167,7 @@ class Projector:
         if not batch.more:
             await self._apply(batch.ops, batch.checkpoint)
             return
+
         preparing = asyncio.create_task(self._prepare_batch(batch.checkpoint))
         try:
             await self._apply(batch.ops, batch.checkpoint)
@@ -171,6 +175,7 @@ class Projector:
             preparing.cancel()
             await asyncio.wait([preparing])
             raise
+
         next_batch = await preparing
         # If the store was behind, the prepared batch does not follow its checkpoint.
         self._next_batch = next_batch if self._checkpoint is not None else None
@@ -188,6 +193,7 @@ class Projector:
             if (stored.offset if stored else 0) < checkpoint.offset:
                 self._checkpoint = None
         self._log_end = await self._log.end(self._partition)
+        # A log that ends before the checkpoint has lost facts (rule 4).
         if self._checkpoint is not None and self._log_end < self._checkpoint.offset:
             self._checkpoint = None
         return self._checkpoint is not None and self._log_end == self._checkpoint.offset

@@ -1,4 +1,7 @@
-"""`mnemolog erase`: erase something at once, without a grace period."""
+"""`mnemolog erase`: erase something at once, without a grace period.
+
+Erasing an item also erases the memories that depend on it, such as those learned from a message: its *cascade*.
+"""
 
 from __future__ import annotations
 
@@ -169,11 +172,13 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant that owns the data")
         _add_erase_options(command, kind)
+
     owner = add_subcommand(group, "owner", "erase all memories and messages that one agent stores about one user")
     owner.add_argument("agent", help="the agent")
     owner.add_argument("invoker", metavar="user", help="the user")
     add_tenant_option(owner, "the tenant that owns the data")
     _add_erase_options(owner, "owner")
+
     tenant = add_subcommand(
         group, "tenant", "erase all memories, messages and memory spaces of a tenant; credentials and policy stay"
     )

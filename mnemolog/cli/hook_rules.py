@@ -69,6 +69,7 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
     if isinstance(memory, Path) and not (memory / "mnemolog.db").exists():
         message = f"there is no memory in {memory}: no hook has run yet, or the hooks use a different --data or --to"
         raise Unavailable(message)
+
     user = options.user or ("local" if isinstance(memory, Path) else None)
     deadline = time.monotonic() + (options.timeout or _DEFAULT_TIMEOUT_SECONDS)
     with closing(Caller(memory, options.tenant, deadline, read_token(options.token_file, memory))) as caller:
@@ -85,12 +86,14 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
 
 def _adopt_installed_options(options: argparse.Namespace) -> None:
     """Fill in missing options from the installed hooks. Raises MnemologError if those use different memories."""
-    paths = {values: path for path, values in _list_installed()}
-    if len(paths) > 1:
-        files = " and ".join(map(str, paths.values()))
+    path_by_values = {values: path for path, values in _list_installed()}
+    if len(path_by_values) > 1:
+        files = " and ".join(map(str, path_by_values.values()))
         message = f"the hooks in {files} use different memories: choose one with --data or --to"
         raise MnemologError(message)
-    for values in paths:
+
+    # There is at most one entry by now. An option on the command line wins over it.
+    for values in path_by_values:
         for name, value in zip(_MEMORY_OPTIONS, values, strict=True):
             setattr(options, name, getattr(options, name) or value)
 

@@ -1,4 +1,7 @@
-"""`mnemolog log show`: print the facts of a stream, or the newest of all."""
+"""`mnemolog log show`: print the facts of a stream, or the newest of all.
+
+A *fact* is a record of the log, and a *stream* is all facts about one item. A data folder has only the partition 0.
+"""
 
 from __future__ import annotations
 
@@ -35,14 +38,16 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
     if settings.runtime == "kafka":
         message = "`log show` reads a data folder; on Kafka use `mnemolog audit show` or `mnemolog outcomes tail`"
         raise BadConfiguration(message)
+
     log = require_folder(settings).log()
-    counts_by_tenant: Counter[str] = Counter()
+    counts_by_tenant: Counter[str] = Counter()  # the printed facts, for each tenant's usage log
     try:
         records = await _select_facts(log, stream, last)
         if not records and not follow:
             sys.stderr.write("there is no such fact yet\n" if stream else "the log is empty\n")
             return 1 if stream else 0
         _print_records(records, as_json=as_json, counts_by_tenant=counts_by_tenant)
+
         offset = await log.end(0)
         while follow:
             new_records = await log.facts(0, offset, _PAGE_FACTS)
@@ -63,6 +68,7 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
 async def _select_facts(log: SqliteLog, stream: str | None, last: int) -> Sequence[FactRecord]:
     if stream is not None:
         return await log.stream(stream)
+
     end = await log.end(0)
     facts: list[FactRecord] = []
     window = max(last, 1)

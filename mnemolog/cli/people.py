@@ -73,7 +73,7 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
             case "release":
                 await calls.run("people.release", arguments)
                 _write_output(None, f"{user} is released")
-            case _:
+            case _:  # `erase --dry-run`
                 _print_preview(await calls.fetch(PersonPreview, "people.preview", arguments), in_json=options.json)
     return 0
 
@@ -105,14 +105,18 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
         calls = TenantCalls(connection, options.tenant)
         erasure = await calls.fetch(PersonErased, "people.erase", {"user": options.user}, key=options.idempotency_key)
         await wait_for_eraser(calls)
+
     counts = erasure.erased.model_dump()
     if options.json:
         _write_output(None, json.dumps({"id": erasure.id, **counts, **erasure.model_dump(exclude={"erased"})}))
     else:
+        # "2 agents" becomes "the data of 2 agents", since no agent is erased.
         erased = re.sub(r"\d+ agents?", r"the data of \g<0>", _describe_counts(counts))
         _write_output(None, f"erased: {erased} (erasure {erasure.id})")
     _warn_of_similar(erasure.similar, "erased", compared=erasure.compared)
     _warn_of_speech(erasure.spoke_in, "erased")
+
+    # `left` counts what legal holds keep. If that is nothing, an unfinished erasure waits for the inbox.
     if not erasure.done and not any(erasure.left.model_dump(exclude={"conversations"}).values()):
         sys.stderr.write(
             "incomplete: the erasure continues when the inbox has caught up. No receipt is available until then.\n"
@@ -125,6 +129,7 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
             "is released. No receipt is available until then.\n"
         )
         return 1
+
     if options.receipt is None:
         return 0
     return await prove(settings, f"{options.tenant}/person/{erasure.id}", None, options.receipt)

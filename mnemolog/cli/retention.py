@@ -34,6 +34,7 @@ _PLACE_DESCRIPTIONS = {
     "facts": ("erased value", "that Kafka's cleaner has not removed yet"),
     "commands": ("command", "that may contain erased data until the topic's retention period ends"),
 }
+"""For each place that may still contain erased data: the noun that is counted, and the rest of the line."""
 _QDRANT_DESCRIPTIONS = {unpurged.VECTORS: ("erased point", "in Qdrant that a `vectors` worker has not removed yet")}
 
 _SWEEP_EPILOG = """\
@@ -90,8 +91,11 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
     if as_json:
         sys.stdout.write(json.dumps(rows, indent=2) + "\n")
         return 0
+
+    # A row with a tenant counts hidden items or open erasures. One without names a place, such as Redis' files.
     if not any(row["tenant"] for row in rows):
         sys.stdout.write("no hidden data is awaiting erasure\n")
+
     has_qdrant = settings.runtime == "kafka" and settings.qdrant
     descriptions = _PLACE_DESCRIPTIONS | (_QDRANT_DESCRIPTIONS if has_qdrant else {})
     for row in rows:
@@ -111,17 +115,20 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
 
 
 async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
+    """Count the erased values that the facts' topic still has, and all stored commands, as any may have erased data."""
     async with open_audit_log(settings) as audit_log:
         with ProgressBar() as bar:
             uncleaned = [
                 await find_uncleaned(audit_log.log, partition, bar.update) for partition in range(audit_log.partitions)
             ]
+
         command_count = 0
         first_times = []
         for partition in range(audit_log.partitions):
             first, end = await audit_log.log.bounds(partition)
             command_count += end - first
             first_times += [command.time for command in await audit_log.log.commands(partition, first, 1)]
+
     values = sum(scan.values for scan in uncleaned)
     since = min((scan.since for scan in uncleaned if scan.since is not None), default=None)
     return [NotPurged("facts", values, since), NotPurged("commands", command_count, min(first_times, default=None))]
@@ -138,12 +145,14 @@ async def retention(settings: Settings, options: argparse.Namespace) -> int:
             return report_nights(settings.data / NIGHTS, as_json=options.json)
         if options.verb == "status":
             return await status(calls, settings, scan=options.log, as_json=options.json)
+
         as_of = None if options.as_of is None else instant("--as-of", options.as_of, until=True)
         if as_of is not None and as_of > now() and not options.dry_run:
             message = (
                 "--as-of is in the future, and data cannot be deleted before it expires; add --dry-run to count it"
             )
             raise ServiceError(Reason.INVALID, message)
+
         time = None if as_of is None else to_text(as_of)
         request = {"as_of": time, "tenant": options.tenant, "dry_run": options.dry_run}
         with ProgressBar() as bar:

@@ -2,6 +2,8 @@
 
 One request reports no progress. So the undo of a shared memory is applied in parts, each for a period of its answers.
 All parts have the same id, and a retry skips what is done.
+
+An *echo* is an answer that repeats what is undone. A *reversal* (`of`) is the undo of an undo.
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ def show_waiting(step: str) -> Iterator[None]:
 def apply_with_progress(
     memory: Memory, plan: UndoPlan, conditions: Mapping[str, Any], choices: Mapping[str, list[str]]
 ) -> Undone:
-    """Apply the plan for these conditions, and return the result. Raises the errors of `plan.apply`."""
+    """Apply the plan for these conditions, and return the result. Raises the errors of `plan.apply`.
+
+    `conditions` are the arguments of `Memory.undo`, and `choices` those of `plan.apply`: `leave_out` and `include`.
+    """
     times = _list_answer_times(plan, conditions.get("answers_until"))
     part_size = max(_LEAST_PART_ANSWERS, math.ceil(len(times) / _MOST_PARTS))
     # The ids among the choices are checked against a whole plan, and a reversal has no parts.
@@ -64,6 +69,7 @@ def _list_answer_times(plan: Undone, until: str | None) -> list[datetime]:
 def _join_parts(plan: Undone, parts: Sequence[Undone]) -> Undone:
     """Return the parts' results as one. An answer that is an echo in any part stays one."""
     answers = [answer for part in parts for answer in part.answers]
+    # Echoes sort last, so they overwrite the other entries of the same answer.
     by_id = {answer.id: answer for answer in sorted(answers, key=lambda answer: (answer.echo, answer.possible))}
     return replace(
         parts[0],

@@ -58,12 +58,14 @@ class MonitoringMiddleware:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
+
         headers: list[tuple[bytes, bytes]] = scope["headers"]
         quiet = scope["path"].startswith(_UNTRACED_PATHS)
         observation = self._watcher.start_request(_get_header(headers, b"traceparent"), traced=not quiet)
         if observation.trace:
             other_headers = [(name, value) for name, value in headers if name != b"traceparent"]
             scope["headers"] = [*other_headers, (b"traceparent", observation.trace.encode())]
+
         # This status is recorded if the app ends before it has begun a response.
         status = _SERVER_ERROR
         command = ""

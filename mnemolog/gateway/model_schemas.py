@@ -52,6 +52,8 @@ def describe_result(model: type) -> tuple[str, dict[str, Schema]]:
     schema = TypeAdapter[Any](model).json_schema(
         ref_template="{model}", schema_generator=_Generator, mode="serialization"
     )
+
+    # pydantic keys nested models by their class names. The model itself joins them under "", and all are renamed.
     definitions = schema.pop("$defs", {}) | {"": schema}
     titles = {name: definition.get("title", name) for name, definition in definitions.items()}
     renamed = replace_refs(definitions, lambda name: {"$ref": COMPONENTS + titles[name]})

@@ -99,6 +99,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         | ({"required": True} if parameter.required else {})
         for parameter in declared_parameters
     ]
+
     description: dict[str, Any] = {
         "operationId": operation.operation_id,
         "tags": [operation.tag],
@@ -111,6 +112,8 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
     if operation.entrance != "open":
         description["security"] = [{scheme: []} for scheme in ("client", "token")]
         description["x-mnemolog-rights"] = list(operation.rights)
+
+    # The body has its own media types, or is JSON with a schema. An example without a schema is a form.
     if operation.media:
         content = {}
         for media, (schema, example) in operation.media.items():

@@ -15,6 +15,7 @@ def _describe_object(**fields: Schema) -> Schema:
 
 
 def _describe_part(kind: str, value: Schema) -> Schema:
+    """Return the schema of a content part, whose value is under its type's name: `{"type": "text", "text": "Hi"}`."""
     return _describe_object(type={"const": kind}, **{kind: value})
 
 
@@ -59,6 +60,7 @@ _HELD_FIELDS: Schema = {
     "tool_calls": {"description": "the tool calls of an assistant message, in OpenAI's format"},
     "tool_call_id": _TEXT,
 }
+"""The further fields of a message in `HeldMessages`, a history that the caller has in a model SDK's format."""
 
 
 def adapt_request(schema: Schema) -> Schema:
@@ -67,6 +69,7 @@ def adapt_request(schema: Schema) -> Schema:
     if "answer" in fields:
         return schema | {"properties": fields | {"answer": ANSWER}}
     if schema.get("title") == "HeldMessages":
+        # An SDK's messages have fields of their own, so any are allowed, and only the role is required.
         held = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
         held |= {"properties": held["properties"] | _HELD_FIELDS, "required": ["role"]}
         return schema | {"properties": fields | {"messages": fields["messages"] | {"items": held}}}

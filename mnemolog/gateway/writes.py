@@ -2,6 +2,9 @@
 
 Every response to a write, even an error, has the header `Mnemolog-Command`, and `Mnemolog-Position` once the position
 is known. A read that sends such a position waits until the views have reached it.
+
+In a position such as `812/0:17`, 812 is the *slot*, the shard of the log that has the data, and `0:17` is the epoch and
+the offset of the write's command.
 """
 
 from __future__ import annotations

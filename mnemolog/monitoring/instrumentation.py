@@ -53,6 +53,7 @@ class Instrumentation:
         if not commands:
             return
         condition.report_caught_up(commands[-1].time)
+
         traced = [record for record in commands if record.headers.get("ce_id")]
         for record, (kind, outcome) in zip(traced, list_decisions(commands, transaction), strict=True):
             if trace := trace_of(record.headers.get("traceparent", "")):
@@ -114,11 +115,13 @@ class MeasuredRequest:
         seconds = time.perf_counter() - self._start_time
         self._metrics.under_way.dec()
         self._metrics.record_response(method, route, status, seconds)
+
         level = logging.WARNING if status >= _SERVER_ERROR else logging.DEBUG
         if _request_log.isEnabledFor(level):
             ids = {"method": method, "route": route, "status": status, "ms": round(seconds * 1_000, 3)}
             extra = {"ids": ids | ({"command": command} if command else {})}
             _request_log.log(level, "%s %s answered %d in %.1f ms", method, route, status, seconds * 1_000, extra=extra)
+
         if self._span:
             attributes: dict[str, str | int | float] = {
                 "http.request.method": method,

@@ -38,6 +38,7 @@ def configure(level: str, form: str) -> None:
     for library in ("aiokafka", "faust"):
         logging.getLogger(library).setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
     logging.getLogger(_COORDINATOR_LOGGER).addFilter(_demote_missing_coordinator)
+
     formatter = JsonFormatter() if form == "json" else Text(_LINE_FORMAT)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)
@@ -95,7 +96,10 @@ class _RepeatFilter(logging.Filter):
 
 
 def _is_not_printed(record: logging.LogRecord) -> bool:
-    """Filter out messages that are already printed on the same terminal, such as the server's start."""
+    """Filter out messages that are already printed on the same terminal, such as the server's start.
+
+    A caller says so by passing the key `printed` in a record's `extra`.
+    """
     return record.levelno > logging.INFO or not (record.name.startswith("uvicorn.") or hasattr(record, "printed"))
 
 
@@ -132,6 +136,7 @@ class JsonFormatter(logging.Formatter):
         }
         if trace := _trace.get():
             line["trace_id"] = trace
+        # Callers add fields with `extra={"ids": {...}}`.
         line |= getattr(record, "ids", {})
         if record.exc_info and record.exc_info[1] is not None:
             kind, places, text = _format_error(record.exc_info[1])

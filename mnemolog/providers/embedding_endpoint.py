@@ -44,11 +44,15 @@ _ANSWER_BYTES = 16 << 20
 _REMEMBERED_WINDOWS = 2_048
 _REFUSALS_TO_HALVE = 2
 _REFUSALS_TO_BLAME = 6
+"""After so many rejections of a window alone, it is halved if it may be too long, or else given up."""
 _STEP_SECONDS = 0.1
+"""The longest wait between two yields, at which the caller can stop the work."""
 _MAX_BACKOFF_SECONDS = 8.0
 _SMALL_BATCH_SECONDS = 600.0
+"""How long batches stay small after the endpoint has failed to answer a larger one."""
 _MAYBE_TOO_LONG = frozenset({400, 413, 422, 429, 500})
 _MAYBE_MISNAMED = frozenset({400, 401, 403, 404})
+"""The HTTP statuses that may mean a text is too long, and those that may mean a wrong URL, key or model name."""
 
 _Result = TypeVar("_Result")
 _Paused = Generator[None, None, _Result]
@@ -69,7 +73,9 @@ class _Window(NamedTuple):
 
 
 _HARMLESS = _Window("", "mnemolog")
+"""The probe's text (rule 2)."""
 _BROKEN_OFF = EndpointReply(status=0, text="", body=None, retry_after=None)
+"""Stands in for the reply of a server that dropped the connection, so that this counts as a rejection."""
 
 
 class _Rejection(NamedTuple):
@@ -177,6 +183,7 @@ class EndpointEmbedder:
 
     def _embed_windows(self, windows: Sequence[_Window], call: _Call) -> _Paused[None]:
         """Store each window's vector in `call`. A rejected batch is bisected to find the window at fault."""
+        # A stack of the windows that are left. A rejected one returns to it until `_apply_outcome` resolves it.
         groups = [list(dict.fromkeys(windows))]
         while groups:
             group = groups.pop()

@@ -49,6 +49,7 @@ def load_embedder(settings: Settings) -> Embedder:
         from mnemolog.providers.embedding_endpoint import EndpointEmbedder
 
         return EndpointEmbedder(settings)
+
     disable_onnx_telemetry()
     if settings.embedder == "onnx":
         try:
@@ -170,6 +171,7 @@ def _export(model: str, models: Path) -> None:
             encoding="utf-8",
             errors="replace",
         ) as process:  # not `communicate`, which would close the pipe and end the process
+            # The last line of the output is the result, or the reason of a failure. Any before it are warnings.
             *warnings, last = (process.stdout.read() if process.stdout else "").strip().split("\n")
             if process.wait():
                 reason = last or f"its export exited with code {process.returncode}"
@@ -211,6 +213,7 @@ class LazyIndex:
         self.opening = threading.Lock()
         """Held while the index is being opened, and by whoever in this process may open its files in the meantime."""
         self.failed: str | None = None
+        """Why loading has failed for good, or None."""
         self.trouble = ""
         """The last error of the model's endpoint, while loading is retried."""
 

@@ -177,6 +177,7 @@ def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:
 
 
 def _find_error(body: Any) -> Json | None:
+    """Return the error in a response's JSON, wherever its server has put it, or None."""
     match body:
         case {"error": str(message)} | {"detail": str(message)} if message:
             return {"message": message}
@@ -191,6 +192,7 @@ def _find_error(body: Any) -> Json | None:
 
 
 def _quotes(detail: str, secret: str) -> bool:
+    """Tell whether `detail` has a secret whole, or any `_QUOTE_CHARACTERS` consecutive characters of it."""
     starts = range(len(detail) - _QUOTE_CHARACTERS + 1)
     return secret in detail or any(detail[start : start + _QUOTE_CHARACTERS] in secret for start in starts)
 

@@ -50,6 +50,7 @@ class IssuerKeys:
         self._lifetime = lifetime
         self._outage_seconds = away
         self._keys: dict[str | None, IssuerKey] | None = None
+        """The keys by id; None until a fetch succeeds. An issuer's only key also has the id None."""
         self._tried_at = float("-inf")
         self._fetched_at = float("-inf")
         self._has_failed = False
@@ -62,6 +63,7 @@ class IssuerKeys:
             self._start_fetch()
         elif not is_known or self._is_older_than(self._lifetime):
             await self._await_refresh()
+
         if self._keys is None or self._is_older_than(max(self._outage_seconds, self._lifetime)):
             message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
             raise Unavailable(message)
@@ -107,6 +109,7 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey
     Raises ValueError, TypeError.
     """
     keys: dict[str | None, IssuerKey] = {}
+    # A key set looks like {"keys": [{"kty": "RSA", "kid": "k1", "use": "sig", "alg": "RS256", "n": …, "e": …}]}.
     for jwk in key_set["keys"] if isinstance(key_set.get("keys"), list) else ():
         if not isinstance(jwk, dict) or jwk.get("kty") not in ALGORITHMS or jwk.get("use", "sig") != "sig":
             continue
@@ -120,9 +123,11 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey
                 type(error).__name__,
             )
             continue
+
         # PyJWT's `algorithm_name` would guess one algorithm for a key that names none.
         algorithms = frozenset(name for name in ALGORITHMS[jwk["kty"]] if jwk.get("alg") in (None, name))
         keys[key.key_id] = IssuerKey(key.key, algorithms)
+
     if not keys:
         message = "the issuer's key set has no public key for checking signatures"
         raise ValueError(message)

@@ -66,6 +66,7 @@ class IssuerProvider:
             del form["client_id"]
             credentials = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
             headers["authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
+
         url = get_endpoint(description, "token_endpoint")
         try:
             return await fetch_json(url, self._context, form, headers)
@@ -90,6 +91,8 @@ class IssuerProvider:
                     get_endpoint(description, name)
             except (OSError, ValueError) as error:
                 raise _report_unavailable(error) from None
+
+            # Only a failure starts a pause, so `_tried_at` is reset.
             self._description, self._fetched_at, self._tried_at = description, time.monotonic(), float("-inf")
             return description
 

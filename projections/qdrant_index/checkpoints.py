@@ -71,7 +71,9 @@ class Checkpoints:
         self._get_collection = get_collection
         self._make_id = make_id
         self._seen: dict[int, _Copies] = {}
+        """By partition, the copies as they were last read or written (rule 2)."""
         self._unconfirmed: dict[int, _Copies] = {}
+        """By partition, the copies of a failed write that is not rolled back yet (rule 4)."""
         self._shards: dict[int, int] = {}
         """The collection's number of shards, as each partition's writer has looked it up."""
 

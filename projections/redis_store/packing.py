@@ -29,6 +29,7 @@ _FREQUENT = (
     "id", "agent", "invoker", "group", "role", "content", "metadata", "created", "updated", "number", "ordinal",
     "text_version", "sequence", "body", "type", "emitter", "source",
 )  # fmt: skip
+"""Stored as "a", "b", and so on, so their order is part of the format."""
 _LETTERS = {name: chr(ord("a") + nth) for nth, name in enumerate(_FREQUENT)}
 _NAMES = {letter.encode(): name for name, letter in _LETTERS.items()}
 _OWN_ID = b"\n@\t0"
@@ -42,6 +43,7 @@ _DICTIONARY = (
     rb'assistant\"]",18],"invoker":["[\"messages\",\"\",\"invoker\"]],"owner":["[\"messages\",\"\",\"owner\",\"'
     rb'],"group":["[\"messages\",\"\",\"group\",\"'
 )
+"""Deflate's preset dictionary: fragments that the JSON of most places has. Stored rows need exactly these bytes."""
 _DEFLATE = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
 """A template that is copied for each row, which saves loading the dictionary again."""
 _ZERO = 1 << 63
@@ -49,6 +51,7 @@ _SCORE_BYTES = 8
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _KINDS = {"messages": "message", "memories": "memory", "changed": "memory", "conversations": "group"}
 _INDEX = re.compile(rf'\["({"|".join(_KINDS)})","([^"\\]*)"')
+"""Captures the kind and the tenant of an index's name, such as `["messages","acme"]`. Its stem is "acme/message/"."""
 _BINARY = b"\xff"
 """Comes before the bytes of a UUID; it does not occur in UTF-8."""
 
@@ -89,6 +92,7 @@ def unpack_fields(row: bytes, key: str) -> dict[str, Any]:
     if row.startswith(_OWN_ID):
         row = _pack_id_line(key) + row.removeprefix(_OWN_ID)
     try:
+        # This gives [b"", name, value, name, value, ...]. All values are then parsed as one JSON array.
         parts = row[: row.index(_END)].replace(b"\t", b"\n").split(b"\n")
         names = [_NAMES.get(name) or canonical_json.reread(name) for name in parts[1::2]]
         return dict(zip(names, canonical_json.reread(b"[%b]" % b",".join(parts[2::2])), strict=True))

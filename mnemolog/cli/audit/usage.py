@@ -21,9 +21,11 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
     query = _parse_query(options)
     async with open_audit(settings, options.tenant) as (audit, ctx):
         usage = await audit.usage(ctx, query)
+
     for record in usage.records:
         text = json.dumps(record, ensure_ascii=False) if options.json else _format_record(record)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
+
     if (omitted_count := usage.total - len(usage.records)) > 0:
         sys.stderr.write(f"{format_count(omitted_count, 'older record')} not shown; see --limit\n")
     if not usage.records:
@@ -66,6 +68,8 @@ def _format_record(record: Json) -> str:
     scope = record["scope"]
     parts = [("agent", scope.get("agent")), ("invoker", scope.get("invoker")), ("", scope.get("stream"))]
     scope_text = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
+
+    # Whole seconds, and of the last call only the time of day: 2026-12-18T14:30:05Z … 14:30:59Z
     times = record["first"][:19] + "Z" + ("" if record["calls"] == 1 else f" … {record['last'][11:19]}Z")
     query_lines = "".join(f"\n  {query}" for query in record.get("queries", ()))
     counts = f"{format_count(record['calls'], 'call')}, {record['found']} found"

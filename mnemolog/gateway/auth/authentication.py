@@ -46,6 +46,7 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
             "or turn authentication on"
         )
         raise Problem(Failure.FORBIDDEN, detail)
+
     origin = request.headers.get("origin")
     if origin is not None and origin.partition("://")[2].lower() != host.lower():
         detail = "without authentication this server rejects requests from other sites' web pages"
@@ -53,7 +54,7 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
 
 
 AuthScheme = Literal["open", "client", "token", "either"]
-"""Which credentials a route accepts."""
+"""An "open" route needs no credential. The others accept any kind, and "token" only changes a 401's challenge."""
 
 NOBODY = Principal(tenant="", actor="")
 _ALGORITHM = "HS256"
@@ -127,8 +128,8 @@ def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
     claims = {
         "sub": client["id"],
         "tenant": tenant,
-        "zone": client["tenant"],
-        "made": client["created"],
+        "zone": client["tenant"],  # The client's own tenant, where it is looked up. It may act for another.
+        "made": client["created"],  # Tells this client from a later one with the same id.
         "admin": client["admin"],
         "roles": client["roles"],
         "iat": now,
@@ -149,6 +150,8 @@ async def _authenticate_token(gateway: Gateway, credential: str) -> Principal | 
     row = await gateway.services.logins.find_token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
     if row is None or has_expired(gateway, row):
         return None
+
+    # If the row has only a hash of the user's name, the name comes from the token itself.
     user = row["user"]
     if row.get("user_sha256") is not None and (user := user_in(credential)) is None:
         return None

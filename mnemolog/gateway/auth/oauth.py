@@ -48,11 +48,13 @@ async def token(call: Call) -> Response:
         return _refuse("invalid_request", "the body must be a short form, percent-encoded UTF-8")
     if any(len(values) > 1 for values in form.values()):
         return _refuse("invalid_request", "a parameter is given more than once; send each once")
+
     grant = form.get("grant_type", [""])[0]
     if not grant:
         return _refuse("invalid_request", "grant_type is missing; send grant_type=client_credentials")
     if grant != "client_credentials":
         return _refuse("unsupported_grant_type", "the only grant type is client_credentials")
+
     if call.gateway.settings.no_auth:
         return answer(_issue_anonymous_token(call.gateway), headers=_UNCACHED)
     try:
@@ -79,6 +81,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
             )
         call.services.logins.record_use(tenant, f"client/{client['id']}")
         return answer(authentication.issue(call.gateway, client, tenant), headers=_UNCACHED)
+
     call.gateway.refusals.record_refusal(call.request)
     return _refuse(
         "invalid_client",
@@ -91,6 +94,7 @@ def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator
     """Yield the credentials to try: the form's, then those of HTTP Basic as sent, then percent-decoded."""
     if "client_id" in form:
         yield ClientCredentials(form["client_id"][0], form.get("client_secret", [""])[0])
+
     scheme, _, encoded = request.headers.get("authorization", "").strip().partition(" ")
     if scheme.lower() != "basic":
         return
@@ -102,6 +106,7 @@ def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator
         text = raw.decode()
     except UnicodeDecodeError:
         text = raw.decode("latin-1")
+
     client, _, secret = text.partition(":")
     yield ClientCredentials(client, secret)
     if (decoded := ClientCredentials(unquote_plus(client), unquote_plus(secret))) != (client, secret):

@@ -202,6 +202,7 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
 
     rights = _read_rights(claim(claims, issuer.roles))
     identity = str(tenant), actor(issuer.url, str(subject))
+    # A program acts for all users, so its principal is limited to none of them.
     if "program" in rights:
         return Principal(*identity, rights=frozenset(rights), opens_as=str(user))
     return Principal(*identity, str(user), frozenset(rights | {"person"}))

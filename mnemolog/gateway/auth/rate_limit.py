@@ -30,8 +30,11 @@ class Limits:
         burst = burst or 2 * rate
         self._is_on = rate > 0
         self._all_requests = _Buckets(rate, burst)
+        """By tenant. Every admitted request takes a token, but only those beyond a person's share need one."""
         self._within_shares = _Buckets(rate, burst)
+        """By tenant, for the requests of programs, and of people within their shares."""
         self._shares = _Buckets(rate * _SHARE_OF_RATE, max(1, burst * _SHARE_OF_BURST))
+        """By person."""
 
     def count(self, tenant: str, now: int, user: str | None = None) -> None:
         """Count a request at a time (µs); with `user`, one for that person. Raises Problem if it is over the limit."""
@@ -47,7 +50,7 @@ class Limits:
 
         person = hash((tenant, user))  # so that no erased name stays here
         share_delay = 0 if user is None else self._shares.measure_delay(person, now)
-        if share_delay:
+        if share_delay:  # The person's share is used up.
             if delay := self._all_requests.measure_delay(tenant, now):
                 return min(delay, share_delay)
         else:
@@ -64,6 +67,8 @@ class Limits:
 
 @dataclass(slots=True)
 class _Bucket:
+    """The `tokens` that a bucket had at the time `at` (µs). A negative number is a debt."""
+
     tokens: float
     at: int
 

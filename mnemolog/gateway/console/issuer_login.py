@@ -35,6 +35,7 @@ LOGIN_SECONDS = 600
 _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
+"""The console's URL, also below a path: "https://example.com/memory/console"."""
 _QUOTED_CHARACTERS = 300
 _ISSUER_UNREACHABLE = (
     "the identity provider cannot be reached (see the server's log); try again shortly, or use a token"
@@ -101,11 +102,13 @@ class IssuerLogin:
         if page_match is None or origin not in {None, page_match["origin"]}:
             message = "page must be the URL of this console"
             raise invalid(message, "body")
+
         state = self._gateway.entropy(16).hex()
         try:
             address = await provider.address()
         except Unavailable:
             raise Problem(Failure.AWAY, _ISSUER_UNREACHABLE) from None
+
         challenge = _encode_base64(hashlib.sha256(self._derive_secret("verifier", state).encode()).digest())
         parameters = {
             **dict(issuer.login_parameters),
@@ -133,6 +136,7 @@ class IssuerLogin:
         if sender not in {None, issuer.url}:  # RFC 9207
             reason = f"the response is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
             raise _refuse_answer(reason)
+
         # The state is marked as spent before the first await, so a concurrent request with it is rejected.
         self._spent.add(state, self._read_clock() + LOGIN_SECONDS, self._read_clock())
         verifier = self._derive_secret("verifier", state)
@@ -175,6 +179,7 @@ class IssuerLogin:
         if id_claims.get("nonce") != nonce or id_claims.get("azp", provider.client) != provider.client:
             reason = "the ID token was issued for another sign-in or client"
             raise _refuse_answer(reason)
+
         access_claims = await oidc.verify_token(
             issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids
         )
@@ -187,6 +192,7 @@ class IssuerLogin:
         else:
             claims_source = "access token"
             claims = access_claims
+
         principal = oidc.read_principal(issuer, claims)
         if isinstance(principal, oidc.Invalid):
             _log.warning(

@@ -15,7 +15,9 @@ from mnemolog.service.spelling import guess_name
 _MAX_NAMES = 8
 _MAX_NAME_CHARACTERS = 40
 _PRECAUTIONS = ("dry_run", "preview")
+"""Arguments by which a model asks for a dry run. Ignoring one would make the change for real."""
 _CONNECTION = ("user", "agent")
+"""Arguments by which a model tries to choose whose memory to use, which only the connection decides."""
 
 
 class CarefulServer(MCPServer[Any]):
@@ -34,11 +36,13 @@ class CarefulServer(MCPServer[Any]):
         tool = next((tool for tool in await self.list_tools() if tool.name == name), None)
         parameters = [] if tool is None else list(tool.input_schema["properties"])
         unknown = _find_unknown(arguments, parameters)
+
         if tool and tool.annotations and not tool.annotations.read_only_hint:
             for argument in unknown:
                 if guess_name(argument, _PRECAUTIONS) and arguments.get(argument) not in (False, "false"):
                     message = f"nothing was done: {name} has no argument `{argument}`, and has no dry run"
                     raise ToolError(message)
+
         result = await super().call_tool(name, arguments, context)
         if unknown and isinstance(result, CallToolResult) and result.structured_content is not None:
             structured = {**result.structured_content, "ignored": _explain(name, unknown, parameters)}

@@ -17,6 +17,7 @@ Claude Code accepts 25,000 tokens. Across writing systems, bytes predict tokens 
 """
 MAX_ITEMS = 50
 _ENVELOPE_BYTES = 500
+"""Room for the fields of a result around its list of excerpts."""
 
 
 class Excerpt(BaseModel, from_attributes=True):

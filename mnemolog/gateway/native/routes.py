@@ -77,7 +77,10 @@ def _parse_query(call: Call, fields: Mapping[str, Schema]) -> dict[str, Any]:
 async def _parse_body(
     call: Call, operation: Operation, fields: Mapping[str, Schema], in_path: Container[str]
 ) -> dict[str, Any]:
-    """Return the arguments in the body, even on a route that expects none there. Raises ServiceError."""
+    """Return the arguments in the body, even on a route that expects none there. Raises ServiceError.
+
+    `fields` has the schemas of the arguments that the query or the body may give, and `in_path` names the others.
+    """
     is_json = "json" in call.request.headers.get("content-type", "")
     if operation.body is not None or (fields and is_json):
         return await parsing.parse_body(call)

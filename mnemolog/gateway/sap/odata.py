@@ -8,6 +8,8 @@ is needed.
 2. Two `eq` on the same field with different values match nothing; then the filter is None.
 3. `$top` has no upper limit.
 4. A filter has at most 50 conditions, because each `contains` reads all texts of its scope.
+
+For example: `agentID eq 'planner' and contains(content, 'Ann''s')`.
 """
 
 from __future__ import annotations
@@ -28,11 +30,15 @@ _TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _OPTIONS = ("$filter", "$top", "$skip", "$count")
 _MAX_ROWS = (1 << 53) - 1
+"""Replaces a `$top` or `$skip` of 16 or more digits, which is never converted."""
 _MOST_CONDITIONS = 50
 
 
 class FilterToken(NamedTuple):
-    """A token of a filter. `at` is its position, counted from 1."""
+    """A token of a filter. `at` is its position, counted from 1.
+
+    `kind` is the name of a group of `_TOKEN`, or "end".
+    """
 
     kind: str
     value: str
@@ -48,6 +54,7 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
         if name in _OPTIONS and len(values) > 1:
             message = "is given more than once"
             raise invalid(message, "query", name)
+
     options = {name: parameters[name][0] for name in _OPTIONS if name in parameters}
     row_filter = parse_filter(options["$filter"], fields) if "$filter" in options else Filter()
     count = options.get("$count", "false")
@@ -61,11 +68,12 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
     """Parse a filter; None if no row can match. `fields` maps JSON names to row names. Raises ServiceError."""
     tokens = list(_tokenize(text))
-    equal: dict[str, Any] = {}
+    required_values: dict[str, Any] = {}
     contains: list[Match] = []
-    possible = True
+    can_match = True
     index = 0
-    conditions = 1
+    condition_count = 1
+
     while True:
         first = _expect(tokens, index, "word", "a condition")
         if first.value == "contains" and tokens[index + 1].value == "(":
@@ -79,13 +87,14 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
             name = _expect(tokens, index, "word", f"contains(…) or one of {', '.join(fields)}", tuple(fields))
             _expect(tokens, index + 1, "word", "eq", ("eq",))
             value = _unquote_token(_expect(tokens, index + 2, "text", "a text in single quotes"))
-            possible = possible and equal.setdefault(fields[name.value], value) == value
+            can_match = can_match and required_values.setdefault(fields[name.value], value) == value
             index += 3
+
         if tokens[index].kind == "end":
-            return Filter(**equal, contains=tuple(contains)) if possible else None
+            return Filter(**required_values, contains=tuple(contains)) if can_match else None
         _expect(tokens, index, "word", "and", ("and",))
-        conditions += 1
-        if conditions > _MOST_CONDITIONS:
+        condition_count += 1
+        if condition_count > _MOST_CONDITIONS:
             _fail(f"the filter's end: it has more than {_MOST_CONDITIONS} conditions", tokens[index].at)
         index += 1
 
@@ -114,6 +123,7 @@ def _skip_blanks(text: str, offset: int) -> int:
 def _expect(
     tokens: list[FilterToken], index: int, kind: str, expected: str, values: tuple[str, ...] = ()
 ) -> FilterToken:
+    """Return the token at `index`. Raises ServiceError, naming what was `expected`, for another kind or value."""
     token = tokens[index]
     if token.kind != kind or (values and token.value not in values):
         _fail(expected, token.at)
