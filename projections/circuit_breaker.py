@@ -73,6 +73,7 @@ class WaitBudget:
             self._count(-1)
 
     def _count(self, calls: int) -> None:
+        """Add the time since the last count if a call was pending, then change the number of pending calls."""
         now = monotonic()
         if self._pending_calls:
             self._waited += now - self._counted_at

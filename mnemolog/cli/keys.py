@@ -89,22 +89,26 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     )
     secret_file.add_out_option(create)
     add_epilog(create, _CREATE_EPILOG)
+
     revoke = add_subcommand(
         group, "revoke", "revoke a key; it stays usable until its current certificate (grant) expires"
     )
     revoke.add_argument("id", help="the key's id")
     revoke.add_argument("--tenant", help="the key's tenant, if the id exists in several tenants")
+
     listing = add_subcommand(group, "list", "list the valid keys")
     for command, verb in ((create, "create"), (revoke, "revoke"), (listing, "list")):
         add_common_options(command)
         add_runtime_option(command, "where the keys are stored")
         add_json_option(command)
         command.set_defaults(run=run_verb, kind="keys", verb=verb)
+
     renewal = add_subcommand(group, "renew", "renew a key's certificate (grant) over HTTP, and save it in the key file")
     renewal.add_argument("file", type=Path, metavar="FILE", help="the key file from `keys create --json`")
     renewal.add_argument("--url", help="the server's URL (default: the URL in the key file)")
     add_common_options(renewal)
     renewal.set_defaults(run=renew)
+
     authority = add_subcommand(
         group, "authority", "create the key that certifies signing keys; it is printed once and not stored"
     )

@@ -44,6 +44,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
     async with AsyncExitStack() as stack:
         client = create_qdrant_client(settings)
         stack.push_async_callback(client.close)
+
         new = await _open_model(settings, options.model, client)
         live_name = await resolve_alias(client, new.collection)
         if options.drop:
@@ -51,6 +52,7 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
         if live_name == new.collection.name:
             sys.stdout.write(f"{new.embedder.model} is already the current model\n")
             return 0
+
         current_model = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
         old = await _open_model(settings, current_model, client)
         log, views = await stack.enter_async_context(_open_sources(settings))
@@ -98,6 +100,7 @@ async def _wait_for_views(log: KafkaLog, views: RedisStore, partitions: range) -
 
 
 async def _drop(client: AsyncQdrantClient, collection: Collection, live_name: str | None) -> int:
+    """Delete all other collections. Raises Unavailable unless `collection` is the one in use."""
     if live_name != collection.name:
         message = f"{collection.model} is not the current model; run `mnemolog vectors migrate` without --drop first"
         raise Unavailable(message)
@@ -130,6 +133,7 @@ async def measure_recall(settings: Settings, options: argparse.Namespace) -> int
         recalls = await measure_recalls(client, await resolve_collection(client, collection), samples=options.samples)
     finally:
         await client.close()
+
     if options.json:
         sys.stdout.write(json.dumps([asdict(recall) for recall in recalls]) + "\n")
         return 0

@@ -260,6 +260,7 @@ class _Endpoint:
                 context.principal.require_right(*operation.rights)
                 if request.scope["query_string"]:
                     refuse_near_misses(operation, parsing.query(request))
+
             call = Call(gateway, request, context, headers)
             if operation.method == "DELETE" and not speaks_native(path):  # native routes read their own bodies
                 refuse_trial(await parsing.parse_stray_body(call), (), "body")
@@ -272,6 +273,7 @@ class _Endpoint:
         except Exception as error:  # noqa: BLE001 - an SDK gets JSON in any case
             problem = explain_error(error, f"{request.method} {operation.path}", headers.get(COMMAND))
             return render_error(problem, path, headers)
+
         response.headers.update(headers)
         if isinstance(response, StreamingResponse) and response.media_type == "text/event-stream":
             response.body_iterator = self._stream_while_valid(request, operation, response.body_iterator)

@@ -212,6 +212,7 @@ class Metrics:
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
         self.dead_letters.inc(sum(not letter.reason.startswith(_NO_FAULTS) for letter in transaction.dead_letters))
+
         tally = Tally[tuple[str, str]]()
         reasons = Tally[tuple[str, str]]()
         for kind, outcome in list_decisions(commands, transaction):
@@ -219,6 +220,7 @@ class Metrics:
             tally[kind, result] += 1
             if result == "rejected":
                 reasons[kind, _name_reason(outcome)] += 1
+
         for (kind, result), count in tally.items():
             self.commands.labels(kind, result).inc(count)
         for (kind, reason), count in reasons.items():

@@ -17,7 +17,9 @@ from typing import Any
 from mnemolog.domain.values.times import DAY, SECOND, to_text
 
 FAR = DAY
+"""The smallest step of the clock that counts as a jump."""
 LONG = 90 * DAY
+"""A log without an entry for this long may mean that the clock is ahead."""
 EARLIEST = 1_761_955_200 * SECOND
 """2025-11-01. A clock before this date has lost its battery."""
 _REPORT_INTERVAL_MICROSECONDS = 60 * SECOND

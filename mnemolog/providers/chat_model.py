@@ -55,6 +55,8 @@ class HttpChatModel:
 
 
 class _Response:
+    """A response whose body is still to be read. `secret` is redacted from it, unless it is empty."""
+
     def __init__(self, response: httpx2.Response, deadline: float, secret: bytes) -> None:
         self._response = response
         self._deadline = deadline
@@ -80,6 +82,7 @@ class _Response:
             if (size := size + len(chunk)) > _LIMIT_BYTES:
                 message = f"the model's response is larger than {_LIMIT_BYTES >> 20} MiB"
                 raise ModelFailure(message)
+
             lines, line_break, rest = chunk.rpartition(b"\n")
             if line_break:
                 yield self._redact(bytes(unfinished) + lines + line_break)

@@ -36,6 +36,8 @@ def find_project(folder: Path) -> Path:
     """Return the folder that all work trees of a project share: the main work tree, or the bare repository."""
     root = find_work_tree(folder)
     try:
+        # In a linked work tree, `.git` is a file that names a folder, whose `commondir` leads to the repository. In the
+        # main work tree it is a folder, so the read fails.
         git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
         common_folder = (git_folder / os.fsdecode((git_folder / "commondir").read_bytes()).strip()).resolve()
     except (OSError, ValueError):
@@ -79,6 +81,7 @@ def switch_on(project: Path) -> None:
 
 
 def _locate_switches() -> Path:
+    """Return the folder with one file for each project that is switched off, named by the hash of its path."""
     return locate_user_folder("config") / "hooks-off"
 
 

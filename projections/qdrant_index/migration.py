@@ -68,10 +68,12 @@ class Migration:
         new = Index(QdrantVectors(self._client, self._new.collection), self._new.embedder)
         old = self._old and Index(QdrantVectors(self._client, self._old.collection), self._old.embedder)
         await self._reindexing.fill(new)
+
         comparison = await self._reindexing.compare(new, old)
         if not comparison.good and not accept:
             return MigrationResult(comparison, moved=False)
         await self._reindexing.fill(new)
+
         former = await resolve_alias(self._client, self._new.collection)
         if former not in {None, self._new.collection.name}:
             await switch_alias(self._client, self._new.collection)

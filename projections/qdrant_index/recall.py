@@ -47,6 +47,7 @@ async def measure_recalls(
 
             stored = [np.asarray(record.vector, dtype=np.float32) for record in records]
             near = generator.sample(stored, min(samples, len(stored)))
+            # A sum has the direction of the mean, and a cosine ignores the length.
             between = [first + second for first, second in zip(near, reversed(near), strict=True)]
             near_recall = await _measure_recall(client, collection, scope_filter, near)
             between_recall = await _measure_recall(client, collection, scope_filter, between)
@@ -58,6 +59,7 @@ async def measure_recalls(
 async def _measure_recall(
     client: AsyncQdrantClient, collection: Collection, scope_filter: models.Filter, queries: Sequence[np.ndarray]
 ) -> float:
+    """Return the mean share of each query's exact nearest neighbours that the approximate search finds, too."""
     shares = []
     for query in queries:
         ids: list[set[object]] = []

@@ -77,6 +77,8 @@ end
 """Rows with the highest score cannot be in a new block yet, because further rows may get that score.
 
 The last member of a set is read with `REV`, because Kvrocks reaches rank -1 by walking through all members.
+
+`loose` counts the rows that are in no block. A member of an index begins with its score, in eight big-endian bytes.
 """
 
 UPDATE_QUEUE = Script(f"""{QUEUE}

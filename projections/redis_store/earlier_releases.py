@@ -39,6 +39,7 @@ class EarlierViews:
                     names = PartitionKeys(self._app, version, partition, release)
                     (checkpoint,) = await self._wire.ask(("GET", names.checkpoint))
                     if checkpoint is not None:
+                        # A checkpoint's text begins with its offset. Any other text counts as behind every log.
                         offset = checkpoint.partition(b" ")[0]
                         offsets[names] = int(offset) if offset.isdigit() else -1
         return offsets
@@ -59,6 +60,7 @@ class AbandonedViews:
         self._partition = partition
         self._clock = clock
         self._behind_since: Mapping[tuple[PartitionKeys, int], float] = {}
+        """When each of the views was first seen behind. The key has its offset, so progress restarts the wait."""
 
     async def drop_due(self, projected: int) -> bool:
         """Delete the views that have been stalled behind the offset `projected` for too long.

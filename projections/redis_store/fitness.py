@@ -74,6 +74,7 @@ class FitnessCheck:
             raise Unavailable(problem)
 
     async def _check_scripts(self, key: str) -> None:
+        """Raise Unavailable if a script may not read a key that it has not declared."""
         try:
             await self._wire.run(_OTHER_KEY, [key], f"{key}:other")
         except Unavailable as error:

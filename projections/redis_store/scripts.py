@@ -2,6 +2,8 @@
 
 Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
 that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
+
+In the Lua, `at` is the stored checkpoint. The note below each script reads "keys; arguments -> results".
 """
 
 from __future__ import annotations

@@ -33,6 +33,7 @@ _UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
 _RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
 _ASCII_WORD = re.compile("[0-9A-Za-z]+")
 _ASCII_RUN = re.compile(f"()({_ASCII_WORD.pattern})")
+"""The empty first group makes `findall` return the pairs of `find_runs`."""
 _OPTIONAL = re.compile(
     "[\u0300-\u036f"  # accents
     "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
@@ -44,7 +45,9 @@ _VARIANTS = str.maketrans(
     {"ø": "o", "ł": "l", "đ": "d", "ħ": "h", "æ": "ae", "œ": "oe", "\u0131": "i", "\u2212": "-", "\u2010": "-"}
     | {"\u0671": "\u0627", "\u06cc": "\u064a", "\u0649": "\u064a", "\u06a9": "\u0643"}  # forms of alef, yeh and kaf
 )
+"""Characters that Unicode's decomposition does not reduce to their plain forms."""
 _OTHER_DIGIT = re.compile(r"(?![0-9])\d")
+"""A digit of any script other than ASCII."""
 
 
 def normalize_text(text: str) -> str:
@@ -97,6 +100,7 @@ def _compile_run_pattern() -> re.Pattern[str]:
     others = [character for codes in _RANGES_WITH_MARKS for character in map(chr, codes) if not character.isalnum()]
     marks = "".join(character for character in others if is_word_character(character) and not is_unspaced(character))
     signs = "".join(character for character in others if is_unspaced(character) and not is_word_character(character))
+    # Group 1 is a run of an unspaced script, without its punctuation (`signs`). Group 2 is any other word.
     return re.compile(f"((?:(?![{signs}])[{UNSPACED}])++)|((?:[^\\W_{UNSPACED}]++|[{marks}])++)")
 
 

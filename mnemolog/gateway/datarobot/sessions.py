@@ -23,6 +23,7 @@ NEW_SESSION = Shape(
 )
 SESSION_CHANGE = Shape(commands.SessionChange, _FIELDS)
 _VERSION = re.compile(r'(?:W/)?"([0-9]{1,18})"|([0-9]{1,18})')
+"""A version in `If-Match`: `3`, `"3"` or `W/"3"`."""
 _SHORTEST_SEARCH = 3
 
 

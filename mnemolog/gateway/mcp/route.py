@@ -67,6 +67,7 @@ async def answer_message(call: Call) -> Response:
         user = call.principal.opens_as or None  # without authentication
     owner = parse_request(_Owner, {"user": user, "agent": parsing.get_only_value(query, "agent") or DEFAULT_AGENT})
     user = call.principal.require_user(owner.user)
+
     retire = parsing.get_only_value(query, "retire")
     if retire not in {None, "true", "false"}:
         raise Problem(Reason.INVALID, "retire: must be true or false")
