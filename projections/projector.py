@@ -93,8 +93,20 @@ class _PreparedBatch(NamedTuple):
 class Projector:
     """Updates the views of one partition; used by one task."""
 
-    def __init__(self, log: Log, store: Store, partition: int = 0, *, applied: OnApplied = lambda *_: None) -> None:
-        """Facts come from `log`, changes go to `store`; `applied` is called after each batch."""
+    def __init__(
+        self,
+        log: Log,
+        store: Store,
+        partition: int = 0,
+        *,
+        applied: OnApplied = lambda *_: None,
+        batch_size: int | None = None,
+    ) -> None:
+        """Facts come from `log`, changes go to `store`; `applied` is called after each batch.
+
+        A `batch_size` below `BATCH` may split a command's facts, so it suits only views that nobody reads yet.
+        """
+        self._batch_size = batch_size or BATCH
         self._log = log
         self._store = store
         self._partition = partition
@@ -154,13 +166,11 @@ class Projector:
 
     async def _prepare_batch(self, checkpoint: Checkpoint) -> _PreparedBatch | None:
         """Read the facts after a checkpoint and compute their view changes. Return None if there are no facts."""
-        page = await self._log.facts(self._partition, checkpoint.offset, BATCH)
-        records = drop_partial_command(page, BATCH)
-        return (
-            _PreparedBatch(records, *_project_batch(records, checkpoint), more=is_full_page(page, BATCH))
-            if records
-            else None
-        )
+        page = await self._log.facts(self._partition, checkpoint.offset, self._batch_size)
+        records = drop_partial_command(page, self._batch_size)
+        if not records:
+            return None
+        return _PreparedBatch(records, *_project_batch(records, checkpoint), more=is_full_page(page, self._batch_size))
 
     async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
         """Apply a batch. If more facts follow, prepare the next batch while the store works."""
