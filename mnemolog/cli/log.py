@@ -42,13 +42,14 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
     log = require_folder(settings).log()
     counts_by_tenant: Counter[str] = Counter()  # the printed facts, for each tenant's usage log
     try:
+        end = await log.end(0)  # It is read first, so that `follow` misses nothing that is written meanwhile.
         records = await _select_facts(log, stream, last)
         if not records and not follow:
             sys.stderr.write("there is no such fact yet\n" if stream else "the log is empty\n")
             return 1 if stream else 0
         _print_records(records, as_json=as_json, counts_by_tenant=counts_by_tenant)
 
-        offset = await log.end(0)
+        offset = max(end, records[-1].offset + 1) if records else end
         while follow:
             new_records = await log.facts(0, offset, _PAGE_FACTS)
             _print_records(

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from tests.support.command_line import Run, begin, bring, facts, made
 from tests.support.sample_commands import add_memory, delete_memory, update_memory
 
@@ -43,6 +45,27 @@ def test_the_newest_facts_are_shown_oldest_first(run: Run) -> None:
     lines = run("log", "show", "--last", "2").out.splitlines()
     assert [identifier in line for identifier, line in zip(ids[1:], lines, strict=True)] == [True, True]
     assert len(run("log", "show").out.splitlines()) == 3
+
+
+def test_following_shows_what_was_written_while_the_first_facts_were_printed(run, data, monkeypatch):
+    def add(text):
+        with Memory(data, model="hashing") as memory:
+            memory.add(text, user="ann")
+
+    add("likes tea")
+    batches = []
+
+    def print_slowly(records, **_):
+        batches.append(b"".join(record.value for record in records))
+        if len(batches) > 1:
+            raise KeyboardInterrupt
+        with ThreadPoolExecutor(1) as writer:
+            writer.submit(add, "likes coffee").result()
+
+    monkeypatch.setattr("mnemolog.cli.log._print_records", print_slowly)
+    run("log", "show", "--follow")
+
+    assert [(b"likes tea" in batch, b"likes coffee" in batch) for batch in batches] == [(True, False), (False, True)]
 
 
 def test_the_newest_facts_are_found_behind_long_ones(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
