@@ -39,7 +39,8 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
     for row in undated.values():
         await consider(row)
 
-    # Then go back in time, until no further row can be among the newest.
+    # Then go back in time, until no further row can be among the newest. A page has two spare rows: the one at
+    # `after`, which is skipped, and one that shows the rest to be too old.
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:

@@ -131,6 +131,7 @@ class ScopedSearch:
             return await self._find_memories(scope, question, topic, query), MessageAnswer([])
 
         plan, recent = await self._messages.plan(partition, scope, question)
+        # A follow-up is encoded with the turns that it continues. Both searches then share one encoding.
         if len(question.turns) > 1 and self._queries.may_have_tokens:
             query = self._add_level(self._encode_thread(question, recent))
         else:

@@ -62,6 +62,8 @@ class _KeptConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has
     _has_produced = False
 
     def send(self, request: object, **options: Any) -> Any:
+        """Write the request at once, as aiokafka's own `send` does, and return an awaitable for the response."""
+        # The callback is a bound method of the client, which a connection has no other way to reach.
         if getattr(self._on_close_cb, "__self__", None) in _silenced:
             message = "the client is closed"
             raise KafkaConnectionError(message)

@@ -34,12 +34,14 @@ class Cutoffs:
 
     async def take(self, command_ends: CommandEnds) -> list[int]:
         """Return the present cutoff, as packed positions."""
+        # Kafka knows only offsets, so each gets the epoch (the command topic's generation) that the views have reached.
         pairs = zip(await command_ends(), await self._read_positions(), strict=True)
         return [Position(reached.epoch, end).packed for end, reached in pairs]
 
     async def find_lagging(self, cutoff: Sequence[int]) -> list[int]:
         """Return the partitions whose views have not passed a cutoff."""
         reached = await self._read_positions()
+        # A cutoff from before a repartitioning is shorter. Each new partition was split from the one at its remainder.
         return [
             partition for partition, position in enumerate(reached) if position.packed < cutoff[partition % len(cutoff)]
         ]
@@ -71,6 +73,7 @@ class Cutoffs:
         The command moves a sequencer past the marker of a publisher's transaction. On a folder that no process has
         open, it makes the operator's command finish the work that a killed program left.
         """
+        # No erasure has such an id, so there is nothing to close. Slot n is in partition n, so callers may name either.
         targets = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
         commands = [ClosePerson(target=target, parts=(Things(),)) for target in targets]
         await self._bus.send_many(Context(ctx.principal).lift_restriction(), commands)
