@@ -156,7 +156,7 @@ def test_a_log_that_is_still_used_is_not_moved() -> None:
         told = await Told(9).more(20)
         new = Used(lambda: 2 * NOON, partitions=8)
         new.old = told.log
-        with pytest.raises(Unavailable, match="undecided"):
+        with pytest.raises(Unavailable, match="unprocessed commands"):
             await move(PartitionedLog(told.log, told.partitions), PartitionedLog(new, 8))
         with pytest.raises(Unavailable, match="undecided"):
             await move(PartitionedLog(told.log, told.partitions), PartitionedLog(fresh(8), 8))
