@@ -48,7 +48,7 @@ async def check_outage(server, call):
     await call()
     server.awake.clear()
     for _ in range(5):
-        with pytest.raises(Unavailable, match="in time"):
+        with pytest.raises(Unavailable, match=r"timed out|not answer in time"):
             await call()
     assert server.count(b"wanted") == 2
     await asyncio.sleep(TIMEOUT)  # The first probe has timed out by now.
