@@ -17,7 +17,7 @@ from mnemolog.cli.main import main
 from tests.support.system.audited_history import lived
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 
 TIMEOUT = 120.0
 

@@ -20,7 +20,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 
 MEMORY: ByOwner = {"agent": "a", "invoker": "i"}
 

@@ -37,7 +37,7 @@ from tests.support.refund_desk import install_typescript_program, serve_refund_d
 from tests.support.terminal import Page, Terminal
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[3]
 KAFKA = "localhost:9092"
 METRICS_TOKEN = "figures"

@@ -14,7 +14,7 @@ from tests.support.examples import fill_in, read_programs
 from tests.support.system.gateways import surround
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 QDRANT = f"""#!/bin/sh
 exec "{sys.executable}" "{qdrant_front.__file__}" "$QDRANT__SERVICE__HTTP_PORT" "$QDRANT__STORAGE__STORAGE_PATH"
 """

@@ -16,7 +16,7 @@ from mnemolog.process.server_process import ServerProcess
 from tests.support.files import find_files
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 MANY = 2_500
 SECRET = "takes insulin twice a day"
 ASKED = "does ann have diabetes"

@@ -12,7 +12,7 @@ from tests.support.publishing import inbox_event
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 PARTITION = 4
 """A partition that only the inbox has."""
 

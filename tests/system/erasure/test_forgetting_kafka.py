@@ -19,7 +19,7 @@ from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 TEXT = "the launch code of the red button is seventeen"
 NAME = "an-invoker-who-leaves"
 

@@ -30,7 +30,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")

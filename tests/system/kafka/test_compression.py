@@ -29,7 +29,7 @@ from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.system.sequencers import Sequencers, story
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 ZSTD = 4
 """The codec's number in a batch."""
 

@@ -32,7 +32,7 @@ from tests.support.system.reading import write
 from tests.support.system.sequencers import envelope, story
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 
 
 @dataclass

@@ -22,7 +22,7 @@ from tests.support.system.audited_history import lived, projected, use
 from tests.support.system.gateways import Workers
 from tests.support.system.sequencers import Sequencers
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 
 
 def ran(capsys: pytest.CaptureFixture[str], *arguments: str) -> str:

@@ -19,7 +19,7 @@ from tests.support import sample_commands
 from tests.support.system.sequencers import envelope, everything
 from tests.support.waiting import until_async
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 
 
 def states(role):

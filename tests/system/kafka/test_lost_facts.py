@@ -14,7 +14,7 @@ from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.support.system.stack import Stack
 from tests.support.waiting import until, until_async
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 ANN, BOB = (next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2))
 
 

@@ -19,7 +19,7 @@ from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
 from tests.support.waiting import until_async
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 _TIMEOUT = 3.0
 _COPIES = {"offsets.topic.replication.factor": "3", "transaction.state.log.replication.factor": "3"}

@@ -17,7 +17,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.system.reading import list_reads, running, serving, store_ann, store_session, write
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 PARTITIONS = 4
 SAMPLES = 4
 

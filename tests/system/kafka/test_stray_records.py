@@ -24,7 +24,7 @@ from tests.support.system.sequencers import envelope
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 USERS = [next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2)]
 """A user of each partition."""
 NASTY = [

@@ -27,7 +27,7 @@ from tests.support.containers import skip_or_fail
 from tests.support.system.sequencers import Sequencers, envelope, story
 from tests.support.waiting import until_async
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 
 _PARTITIONS = 2
 

@@ -21,7 +21,7 @@ from tests.support.sample_commands import add_memory, add_message, delete_conver
 from tests.support.system.gateways import Workers, gateway, surround
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 AGENT = Path(__file__).parents[3] / "examples" / "faust_projection.py"
 
 

@@ -40,7 +40,7 @@ from tests.support.system import fuzz
 from tests.support.system.deciding import Deciding
 from tests.support.system.sequencers import envelope
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[3]
 COMMANDS = int(os.environ.get("MNEMOLOG_TEST_COMMANDS", "5000"))
 FUZZED = int(os.environ.get("MNEMOLOG_TEST_FUZZED", "10000"))

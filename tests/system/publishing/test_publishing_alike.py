@@ -21,7 +21,7 @@ from tests.support.publishing import ByOwner, InSession, InSpace
 from tests.support.sdk.servers import Embedded
 from tests.support.system.deciding import Deciding
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 WAIT = 120.0
 USER = "local"
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")

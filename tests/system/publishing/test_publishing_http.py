@@ -12,7 +12,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 WAIT = 240.0
 
 

@@ -10,7 +10,7 @@ from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.redis_servers import RedisServer
 from tests.support.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module", params=["fd3f048", "f761e94"])

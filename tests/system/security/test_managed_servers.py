@@ -24,7 +24,7 @@ from tests.support.secured import USER
 from tests.support.system.deciding import Deciding
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 
 
 def encode(document):

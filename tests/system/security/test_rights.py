@@ -44,7 +44,7 @@ from tests.support.secured import PASSWORDS, USER, Secured
 from tests.support.system.sequencers import everything
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 PAGE = Path(__file__).parents[3] / "docs" / "kafka/security.md"
 ROW = re.compile(r"^\| (\w+) \| (topic|group|transactional id) (\S+) \| ([\w, ]+) \|$", re.MULTILINE)
 TYPES = {

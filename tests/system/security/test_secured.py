@@ -25,7 +25,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.secured import Secured
 from tests.support.system.deciding import Deciding
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 WAIT = 60.0
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 

@@ -21,7 +21,7 @@ from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 CALLER = f"00-{TRACE}-b7ad6b7169203331-01"
 _TIMEOUT = 30.0

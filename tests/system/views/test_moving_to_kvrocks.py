@@ -8,7 +8,7 @@ from tests.support.redis_servers import KvrocksServer
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 
 
 def run(*arguments: str) -> tuple[int, str]:

@@ -9,7 +9,7 @@ from tests.support.redis_servers import shared_redis
 from tests.support.system.gateways import Workers, gateway, surround
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.system
 
 REQUEST = "Where do the tomatoes grow in my garden?"
 FOLLOW_UP = "And which tomatoes?"

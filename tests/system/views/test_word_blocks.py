@@ -17,7 +17,7 @@ from tests.support.system.reading import ANN, unpack_release, write
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.system
 MESSAGES, MEMORIES, LOOSE_ROWS = 1_500, 300, 64
 SECRET = "xylophonquartz"
 

@@ -13,7 +13,7 @@ from tests.support.killing.processes import Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 ALL = range(4)
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import RedisServer
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 WORKER = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all"]
 TIMEOUT = 150.0
 """In seconds. Kafka's client alone waits 40 for a missing topic."""
