@@ -72,7 +72,7 @@ async def _wait_for_position(gateway: Gateway, slot: int, position: Position, de
     while not await gateway.services.health.has_reached(position, slot):
         remaining_seconds = deadline - asyncio.get_running_loop().time()
         if remaining_seconds <= 0:
-            detail = f"the write at Mnemolog-Position is not visible after {wait:g} s; retry later, or omit that header"
+            detail = f"the write at the given position is not visible after {wait:g} s; retry later"
             raise Problem(Failure.AWAY, detail)
         await asyncio.sleep(min(backoff, remaining_seconds))
         backoff = min(2 * backoff, _POLL_SECONDS)

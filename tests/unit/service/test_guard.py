@@ -110,7 +110,7 @@ def test_a_view_is_confined_without_the_setting_and_is_told_the_remedy(connect):
     space, _ = open_session(ann, "bob")
     response = ann("POST", f"/api/v2/memory/{space}/sessions/", {"participants": ["bob"], "lifecycleStrategies": [DUE]})
     assert response.status_code == 403
-    assert "with a token that has no --user" in response.text
+    assert "use a program's credential" in response.text
 
 
 def test_an_upload_reports_the_session_that_would_teach_another_and_stores_the_rest(connect):

@@ -158,7 +158,7 @@ def test_a_log_that_is_still_used_is_not_moved() -> None:
         new.old = told.log
         with pytest.raises(Unavailable, match="unprocessed commands"):
             await move(PartitionedLog(told.log, told.partitions), PartitionedLog(new, 8))
-        with pytest.raises(Unavailable, match="undecided"):
+        with pytest.raises(Unavailable, match="unprocessed commands"):
             await move(PartitionedLog(told.log, told.partitions), PartitionedLog(fresh(8), 8))
 
     asyncio.run(story())
