@@ -21,7 +21,7 @@ from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
 
-_PAGE_FACTS = 2_000
+_PAGE_FACTS = 500
 _ATTEMPTS = 5
 
 _Result = TypeVar("_Result")
