@@ -53,7 +53,8 @@ def offsets(deployment: Deployment, load: Load) -> float:
     """Kill all routers and delete their offsets, when neither a command nor the window recalls the erased person."""
     cluster, slot = deployment.cluster, slot_of(GATEWAY_TENANT, "assistant", load.erased)
     neighbour = next(name for name in map(str, itertools.count()) if slot_of("other", "assistant", name) == slot)
-    message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "USER", "content": "hi"}
+    # These only fill the idempotency window. A system message gets no vector, which each later verdict would read.
+    message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "SYSTEM", "content": "hi"}
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
         for _ in range(Rules().window_size // _BATCH + 1):

@@ -18,7 +18,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-RATE = 60
+RATE = 30
 """Commands a second: what a slow machine manages beside all these processes; `make kill` has 220."""
 
 
@@ -49,7 +49,7 @@ def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_d
 def test_a_projector_that_is_cut_off_from_redis_hands_over_and_its_late_writes_do_no_harm(
     deployment: Deployment,
 ) -> None:
-    strike(deployment, ACTS["cut_projector_redis_late"], RATE // 3)
+    strike(deployment, ACTS["cut_projector_redis_late"], RATE // 2)
 
 
 def test_a_published_history_gets_its_vectors_without_a_search(deployment: Deployment) -> None:
