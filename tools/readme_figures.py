@@ -24,10 +24,11 @@ the reader may know these public sets, so compare
 _LIST = """\
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
   question needs (release 0.7.0). LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
-- On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
+- On two slow cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search {search_ms:.0f} ms among
   10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk.
 - By CPU time, a turn with short lines has {short_ratio:.2f} of the speed of LanceDB with a table of messages; with
-  long answers it is {long_ratio:.1f} times as fast, but only because mnemolog embeds just their beginning."""
+  long answers it is {long_ratio:.1f} times as fast, but only because mnemolog embeds just their beginning
+  (release 0.7.0)."""
 
 
 def render_answers(docs: Path) -> str:
