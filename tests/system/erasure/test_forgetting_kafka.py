@@ -92,8 +92,11 @@ def test_guarantee_7_an_erased_owner_leaves_redis_its_files_and_the_usage_log(wh
     until(lambda: not whole.files_with(TEXT) and not whole.files_with(NAME))
     until(lambda: NAME not in whole.names_in_usage())
     assert "stays" in whole.names_in_usage()
+
+    # The worker samples every few seconds. While rows are only hidden, a sample also shows Redis' files as clean.
+    until(lambda: 'mnemolog_erased_not_gone_seconds{place="hidden"} 0.0' in whole.worker.metrics())
     until(lambda: 'mnemolog_erased_not_gone{place="redis files"} 0.0' in whole.worker.metrics())
-    assert 'mnemolog_erased_not_gone_seconds{place="hidden"} 0.0' in whole.worker.metrics()
+
     told = {row["kind"]: row for row in whole.operate("retention", "status", "--log")}
     assert told["facts"]["count"] == 2  # the memory, and the fact that hid its owner
     assert told["facts"]["seconds"] >= 0
