@@ -47,8 +47,14 @@ class ClaimChecker:
             return sentence
 
         row = piece.get_row(claim.number)
-        may_be_wish = claim.kind == "wish" and self.pins and not is_imported(row)
-        if may_be_wish or claim.kind == "retraction":
+        may_be_wish = claim.kind == "wish" and self.pins
+        if may_be_wish and is_imported(row):
+            _log.warning(
+                "message %s seems to give a lasting instruction, but learning pins none from an imported message."
+                " If the instruction should apply, pin its memory",
+                row["id"],
+            )
+        elif may_be_wish or claim.kind == "retraction":
             if await self._is_confirmed(sentence.text, extract_speech(row)):
                 return ExtractedSentence(sentence.text, [claim.number], kind=claim.kind)
             return sentence  # It may be pasted, so the checks by words decide.

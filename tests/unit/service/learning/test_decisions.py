@@ -10,6 +10,7 @@ from mnemolog import Memory
 from mnemolog.gateway.mcp import tools
 from mnemolog.integrations._recall import find_memories
 from mnemolog.integrations._shared import iter_entries, open_memory
+from mnemolog.service.recall.source_filter import warn_of_uncopied_keys
 from tests.support import models
 from tests.support.careful_model import CarefulModel, list_texts, say
 
@@ -170,6 +171,25 @@ def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
     assert entry.metadata == {}
     assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}})
     assert HOME in recall(person, where={"channel": {"$ne": "shop"}})
+
+
+def test_a_filter_on_an_uncopied_key_warns_once(person, caplog):
+    warn_of_uncopied_keys.cache_clear()
+    (entry,) = tell(person, "home", ADDRESS, private=True, channel="clinic")
+    recall(person, where=PUBLIC)
+    recall(person, where={"channel": {"$ne": "shop"}})
+    assert "MNEMOLOG_LEARN_METADATA" not in caplog.text
+
+    for _ in range(2):
+        recall(person, where={"channel": {"$ne": "clinic"}})
+    assert caplog.text.count("MNEMOLOG_LEARN_METADATA") == 1
+
+    # Following its advice ends the warning.
+    warn_of_uncopied_keys.cache_clear()
+    caplog.clear()
+    person.update(entry.id, metadata={"channel": "clinic"})
+    assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}})
+    assert "MNEMOLOG_LEARN_METADATA" not in caplog.text
 
 
 def test_a_filter_holds_for_the_answers_to_a_marked_question(person):
