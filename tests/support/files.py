@@ -2,23 +2,40 @@
 
 import errno
 import os
-from contextlib import suppress
+import stat
 from pathlib import Path
 
 
 def read_files(folder):
-    """Yield each file's path and bytes. What goes away meanwhile is passed over, where `rglob` would raise."""
+    """Yield each file's path and bytes.
+
+    If a file vanishes meanwhile, a compaction may have moved its bytes. So the new and changed files are read, too.
+    """
     assert folder.is_dir(), folder
-    for parent, _, names in os.walk(folder):
-        for path in (Path(parent, name) for name in names):
-            with suppress(FileNotFoundError):
-                if path.is_file():  # not a socket
+    read_versions = set()
+    is_complete = False
+    while not is_complete:
+        is_complete = True
+        for path in _list_files(folder):
+            try:
+                status = path.stat()
+                version = (path, status.st_size, status.st_mtime_ns)
+                if stat.S_ISREG(status.st_mode) and version not in read_versions:  # not a socket
                     yield path, _read_without_holes(path)
+                    read_versions.add(version)
+            except FileNotFoundError:
+                if not path.is_symlink():  # A dangling link would be missing in every pass.
+                    is_complete = False
 
 
 def find_files(folder, *needles):
     """Return the names of the files that hold any of these bytes."""
     return {path.name for path, raw in read_files(folder) if any(needle in raw for needle in needles)}
+
+
+def _list_files(folder):
+    """Unlike `rglob`, `os.walk` does not raise if a directory vanishes."""
+    return [Path(parent, name) for parent, _, names in os.walk(folder) for name in names]
 
 
 def _read_without_holes(path):
