@@ -7,6 +7,7 @@ import pytest
 from mnemolog import Memory
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
+from tests.support.files import find_files
 
 # ruff: noqa: F811 -- arguments name the imported fixture
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -121,7 +122,7 @@ def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, 
     visit(tab, "person/dora/assistant/reads")
     tab.see("inspection")
     assert "quokkaberry" not in json.dumps([tab.text(), tab.asked(), memory.export(user="dora")], default=str)
-    assert not [path for path in house.folder.rglob("*") if path.is_file() and b"quokkaberry" in path.read_bytes()]
+    assert not find_files(house.folder, b"quokkaberry")
     assert shown == memory.context(question, user="dora").text
     assert "quokkaberry" in json.dumps(memory.export(user="dora"), default=str)  # An agent's search is recorded.
 

@@ -34,7 +34,7 @@ def find_files(folder, *needles):
 
 
 def _list_files(folder):
-    """Unlike `rglob`, `os.walk` does not raise if a directory vanishes."""
+    """List the files at any depth. Unlike `rglob`, `os.walk` does not raise if a directory vanishes."""
     return [Path(parent, name) for parent, _, names in os.walk(folder) for name in names]
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess
 from tests.support.chat_model import KEY, format_event, serve_chat_model, start_stream
+from tests.support.files import find_files
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -69,7 +70,7 @@ def test_a_model_that_never_ends_is_cut_off_and_counted_as_the_models_failure(se
         metrics = http.get("/metrics").text.splitlines()
         assert {line.removeprefix("mnemolog_chat_requests_total") for line in metrics} >= expected
         assert "mnemolog_chat_added_seconds_count 5.0" in metrics
-    assert not [path for path in tmp_path.rglob("*") if path.is_file() and KEY.encode() in path.read_bytes()]
+    assert not find_files(tmp_path, KEY.encode())
 
 
 def test_a_history_without_a_cache_mark_is_counted_and_an_unreadable_answer_is_logged(serve, model, tmp_path):

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.files import find_files
 from tests.support.sandbox import TIMEOUT, Sandbox, prompt
 from tests.support.waiting import until
 
@@ -52,10 +53,6 @@ def talk(sandbox, kind, *arguments, **options):
     return "".join(run_agent(sandbox, kind, *arguments, **options)[-1:])
 
 
-def find_files(folder, text):
-    return [path for path in folder.rglob("*") if path.is_file() and text.encode() in path.read_bytes()]
-
-
 def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
     where = ("--data", sandbox.folder, "--user", "local")
     talk(sandbox, "claude-code", "-p", f"{RULE} The key is {KEY}")
@@ -71,14 +68,14 @@ def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
     transcripts = [sandbox.home / ".claude/projects", sandbox.home / ".codex/sessions"]
     report = json.loads(sandbox.mnemolog("import", *transcripts, *where, "--json"))
     assert (report["conversations"], report["messages"], report["new_messages"]) == (3, 10, 0)
-    assert find_files(sandbox.folder, KEY) == []
-    assert find_files(sandbox.folder, "quokka")
+    assert not find_files(sandbox.folder, KEY.encode())
+    assert find_files(sandbox.folder, b"quokka")
 
     sandbox.mnemolog("forget", "--containing", "quokka", "--apply", *where)
     for kind, flag in (("codex", "exec"), ("claude-code", "-p")):
         request = talk(sandbox, kind, flag, QUESTION)
         assert "quokka" not in request
-    until(lambda: not find_files(sandbox.home / ".local", "quokka"))
+    until(lambda: not find_files(sandbox.home / ".local", b"quokka"))
 
 
 def test_a_rule_that_claude_code_is_told_to_remember_reaches_codex_and_outlives_a_compaction(sandbox):

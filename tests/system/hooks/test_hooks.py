@@ -15,6 +15,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.examples import read_programs
+from tests.support.files import find_files
 from tests.support.sandbox import MNEMOLOG, TIMEOUT, Sandbox, answer, prompt, read_context, start
 from tests.support.taking_back import take_back
 from tests.support.waiting import until
@@ -146,7 +147,7 @@ def test_an_erased_person_has_no_rules_and_can_set_them_again(sandbox):
     sandbox.mnemolog("people", "erase", "local", "--data", sandbox.folder)
     assert sandbox.mnemolog("hooks", "rules") == "This project has no rules\n"
     assert read_context(sandbox.hook(start("later"))) == ""
-    until(lambda: not any(path.is_file() and b"platypus" in path.read_bytes() for path in sandbox.home.rglob("*")))
+    until(lambda: not find_files(sandbox.home, b"platypus"))
 
     sandbox.hook(prompt("running", "Go on."))
     sandbox.hook(answer("running", "I never feed the platypus."))
@@ -182,7 +183,7 @@ def test_an_import_adds_only_what_the_hooks_have_missed(sandbox):
     sandbox.hook(prompt("chat", f"Use {KEY} now.\n"))
     sandbox.hook(answer("chat", "It works."))
     assert [import_steps(5), import_steps(6), import_steps(6)] == [0, 1, 0]
-    assert not [path for path in sandbox.home.rglob("*") if path.is_file() and KEY.encode() in path.read_bytes()]
+    assert not find_files(sandbox.home, KEY.encode())
 
 
 def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):

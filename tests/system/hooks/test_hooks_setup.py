@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
+from tests.support.files import find_files
 from tests.support.sandbox import TIMEOUT, Sandbox, answer, prompt, read_context
 from tests.support.waiting import until
 
@@ -86,7 +87,7 @@ def test_a_hooks_texts_are_learned_at_its_own_endpoint_after_it_has_ended(sandbo
     )
     assert not any(map(read_context, replies))
     assert not (sandbox.project / "other").exists()
-    assert not [path for path in sandbox.home.rglob("*") if path.is_file() and b"wombat" in path.read_bytes()]
+    assert not find_files(sandbox.home, b"wombat")
     sandbox.close()
     until(lambda: not sandbox.list_processes())
 

@@ -261,6 +261,7 @@ def read_marks(data):
 
 
 def read_files(data):
+    """Return the snapshots' bytes without `-shm`, since closing that file would drop this process's locks on it."""
     return b"".join(file.read_bytes() for file in (data / "snapshots").iterdir() if not file.name.endswith("-shm"))
 
 
