@@ -23,6 +23,8 @@ from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_o
 
 _PAGE_FACTS = 500
 _ATTEMPTS = 5
+_OWNED_KINDS = {"memory", "group", "owner"}
+"""The kinds of stream that belong to an agent and a user. Streams of any other kind may share their slot."""
 
 _Result = TypeVar("_Result")
 
@@ -173,7 +175,7 @@ class AuditSubject:
     def wants(self, record: FactRecord) -> bool:
         """Return whether a record may be relevant to the query.
 
-        For an owner, this selects the whole slot, which other owners share: the caller still has to filter by owner.
+        For an owner, this selects the streams of all owners in its slot: the caller still has to filter by owner.
         """
         if record.key == CONTROL_KEY or record.value is None:
             return False
@@ -188,7 +190,8 @@ class AuditSubject:
             return is_same_stream or headers["ce_subject"] == message or erases_message
 
         if self.owner is not None:
-            return headers["tenant"] == self.owner[0] and int(headers["slot"]) == self.slot
+            is_in_slot = headers["tenant"] == self.owner[0] and int(headers["slot"]) == self.slot
+            return is_in_slot and kind_of(headers["stream"]) in _OWNED_KINDS
         return self.tenant is None or headers["tenant"] == self.tenant
 
 
