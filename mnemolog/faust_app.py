@@ -6,6 +6,8 @@ Faust's defaults do not suit a transactional, compacted topic, and it has no set
 2. The committed offset passes the gaps that transaction markers and compaction leave, where Faust's own gets stuck. It
    never passes a fact that an agent has yet to finish.
 3. An agent that raises stops the app. Faust would skip the fact, which may be an erasure.
+4. After a rebalance, a partition is read only once it is back at its committed offset. In an app with a table, Faust
+   may read first and seek then, which repeats facts.
 
 All are made in subclasses, so other apps and consumers in the process stay as they are. They use Faust's private
 names, which is why its version is pinned.
@@ -15,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, cast
 
 import faust
@@ -64,11 +66,26 @@ class _FactSchema(faust.Schema[Any, Any]):
         return decode_record(message.key, message.value, message.headers)
 
 
+class _ActivePartitions:
+    """A live view of the partitions to fetch. It is true even when empty, because aiokafka takes none to mean all."""
+
+    def __init__(self, partitions: set[TP]) -> None:
+        self._partitions = partitions
+
+    def __contains__(self, tp: TP) -> bool:
+        return tp in self._partitions
+
+
 class _ConsumerThread(driver.AIOKafkaConsumerThread):
     def _create_consumer(self, loop: asyncio.AbstractEventLoop) -> AIOKafkaConsumer:
         consumer = super()._create_consumer(loop)
         consumer._isolation_level = "read_committed"  # noqa: SLF001 -- Faust hard-codes the argument
         return consumer
+
+    async def getmany(self, active_partitions: set[TP] | None, timeout: float) -> Any:  # noqa: ASYNC109 -- Faust's name
+        """Fetch nothing from a paused partition, whose records Faust would drop."""
+        partitions: Any = None if active_partitions is None else _ActivePartitions(active_partitions)
+        return await super().getmany(partitions, timeout)
 
 
 class _Consumer(driver.Consumer):
@@ -79,6 +96,7 @@ class _Consumer(driver.Consumer):
         self._has_failed = False
         self._uncommitted: dict[TP, deque[int]] = defaultdict(deque)
         self._finished: dict[TP, set[int]] = defaultdict(set)
+        self._awaiting_seek: set[TP] = set()
         self._send_to_agents = self.callback
         self.callback = self._deliver
 
@@ -94,11 +112,26 @@ class _Consumer(driver.Consumer):
         else:
             await self._send_to_agents(message)
 
+    def pause_partitions(self, tps: Iterable[TP]) -> None:
+        paused = set(tps)
+        self._awaiting_seek -= paused
+        super().pause_partitions(paused)
+
+    def resume_partitions(self, tps: Iterable[TP]) -> None:
+        """In a rebalance, resume only the changelogs. The seek that ends it resumes the others."""
+        resumed = set(tps)
+        if self.app.rebalancing:
+            self._awaiting_seek |= {tp for tp in resumed if not self._is_changelog_tp(tp)}
+        super().resume_partitions(resumed - self._awaiting_seek)
+
     async def perform_seek(self) -> None:
         """Go back to the committed offsets, as after a rebalance. The records after them are delivered again."""
         self._uncommitted.clear()
         self._finished.clear()
         await super().perform_seek()
+
+        super().resume_partitions(self._awaiting_seek)
+        self._awaiting_seek.clear()
 
     async def on_partitions_revoked(self, revoked: set[TP]) -> None:
         """Save the acknowledgements, which Faust drops before its last commit for these partitions."""

@@ -86,6 +86,14 @@ def test_the_example_is_exact_after_a_kill_and_commits_all_that_it_has_applied(k
 
 
 COUNTING_AGENT = """
+import asyncio
+from faust.transport.drivers.aiokafka import Consumer
+
+async def seek_slowly(consumer, seek=Consumer.seek_to_committed):
+    await asyncio.sleep(2)  # As on a busy machine: there is time for a fetch before the seek.
+    return await seek(consumer)
+
+Consumer.seek_to_committed = seek_slowly
 counts = app.Table("counts", default=int, partitions=1)
 
 @app.agent(facts)
