@@ -13,19 +13,20 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+env:
+  UV_TORCH_BACKEND: cpu
+
 jobs:
   tests:
-    name: ${{ matrix.command }}
+    name: Tests (${{ matrix.part }})
+    if: github.ref_type != 'tag'
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 90 # .ci/run begins no slow test after 74.
     strategy:
       fail-fast: false
       matrix:
-        command:
-          - ${{ github.ref_type == 'tag' && 'make check test-release' || 'bash .ci/run' }}
-          - make test-containers
+        part: [units, servers, others]
     env:
-      UV_TORCH_BACKEND: cpu
       TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
     steps:
       - uses: actions/checkout@v6
@@ -33,7 +34,36 @@ jobs:
           fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
           persist-credentials: false
       - uses: ./.github/actions/set-up-tests
-      - run: ${{ matrix.command }}
+      - run: bash .ci/run ${{ matrix.part }}
+
+  release:
+    name: The release's run
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    env:
+      TEST_REQUIRE_SANDBOX: "1"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/set-up-tests
+      - run: make check test-release
+
+  containers:
+    name: Servers in Docker
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    env:
+      TEST_REQUIRE_SANDBOX: "1"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/set-up-tests
+      - run: make test-containers
 
   image:
     name: Image and Compose on ${{ matrix.os }}

@@ -12,7 +12,7 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 360
     env:
       UV_TORCH_BACKEND: cpu
       TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.

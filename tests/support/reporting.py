@@ -1,14 +1,18 @@
 """What a long run tells while it runs: each failure at once, and the cost of each test.
 
 `--timings FILE` gets a line for each test: CPU seconds, waiting seconds and its id. The CPU time includes
-the child processes that have ended, so a shared server counts for the test after which it stops.
+the child processes that have ended, so a shared server counts for the test after which it stops. The run then
+ends with a table of its most costly files.
 """
 
 import os
 import time
+from collections import Counter
 from pathlib import Path
 
 import pytest
+
+_LISTED_FILES = 20
 
 
 def pytest_addoption(parser):
@@ -48,6 +52,8 @@ class Reporter:
 
     def __init__(self, config):
         self._config = config
+        self._cpu_seconds_by_file = Counter()
+        self._seconds_by_file = Counter()
         self._timings = config.getoption("--timings")
         if self._timings:
             self._timings.parent.mkdir(parents=True, exist_ok=True)
@@ -66,3 +72,17 @@ class Reporter:
             cpu_seconds, seconds = report.cost
             with self._timings.open("a", encoding="utf-8") as file:
                 file.write(f"{cpu_seconds:.2f}\t{seconds:.2f}\t{report.nodeid}\n")
+
+            self._cpu_seconds_by_file[report.fspath] += cpu_seconds
+            self._seconds_by_file[report.fspath] += seconds
+
+    def pytest_terminal_summary(self, terminalreporter):
+        if not self._seconds_by_file:
+            return
+
+        terminalreporter.section("most costly files: seconds, CPU seconds")
+        for path, seconds in self._seconds_by_file.most_common(_LISTED_FILES):
+            terminalreporter.write_line(f"{seconds:6.0f} {self._cpu_seconds_by_file[path]:6.0f} {path}")
+        terminalreporter.write_line(
+            f"{self._seconds_by_file.total():6.0f} {self._cpu_seconds_by_file.total():6.0f} all"
+        )

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[2]
@@ -69,6 +70,7 @@ def test_only_other_slow_tests_may_be_left_out(tmp_path, options, code, output):
         ("", [], 0, "8 passed, 1 skipped, 1 xfailed"),
         ("", ["--minutes=0"], 1, "was skipped: the time limit came first"),
         ("", ["-k", "quick"], 4, "needs every test"),
+        ("", ["--part=units"], 4, "needs every test"),
         ("", ["tests/unit"], 4, "no test matches"),
         ("def test_a(): pytest.skip('no Codex')", [], 1, "was skipped: no Codex"),
         ("@pytest.mark.skipif(True, reason='no Node')\ndef test_a(): pass", [], 1, "was skipped: no Node"),
@@ -89,6 +91,28 @@ def test_a_long_run_prints_a_failure_before_the_next_test_and_records_each_cost(
     rows = [line.split("\t") for line in (tmp_path / "build/timings.tsv").read_text().splitlines()]
     assert [test for _, _, test in rows] == ["tests/unit/test_two.py::test_a", "tests/unit/test_two.py::test_b"]
     assert float(rows[1][1]) >= 0.2
+
+
+def test_a_long_run_ends_with_its_twenty_most_costly_files(tmp_path):
+    files = {f"unit/test_{number}.py": "def test_a(): pass" for number in range(21)}
+    files["unit/test_long.py"] = "import time\ndef test_a(): time.sleep(0.3)\ndef test_b(): time.sleep(0.3)"
+    _, printed = run_suite(tmp_path, files, "--timings=timings.tsv")
+
+    seconds = {path: int(seconds) for seconds, path in re.findall(r"(?m)^ +(\d+) +\d+ (tests/\S+)$", printed)}
+    assert len(seconds) == 20
+    assert seconds["tests/unit/test_long.py"] >= 1
+
+
+def test_the_jobs_of_the_workflow_together_run_each_test_once(tmp_path):
+    def list_tests(*options):
+        code, printed = run_suite(tmp_path, WHOLE_SUITE, "--collect-only", "--quiet", "--essential", *options)
+        assert code == 0, printed
+        return re.findall(r"(?m)^tests/\S+::\S+", printed)
+
+    workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
+    parts = workflow["jobs"]["tests"]["strategy"]["matrix"]["part"]
+
+    assert sorted(test for part in parts for test in list_tests(f"--part={part}")) == sorted(list_tests())
 
 
 def test_each_pattern_names_a_file_that_exists():
