@@ -21,8 +21,6 @@ from mnemolog.domain.aggregates.state import Acceptances, Delta, EventToken, Own
 from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
-INCOMPLETE = b"lacks undos"
-"""A key of a migrated snapshot, until `complete_state` is done. Release 0.6.0 may have left it, too."""
 # The caches are simply cleared when they reach these sizes.
 _HOT_STREAMS = 20_000
 _HOT_MESSAGES = 20_000

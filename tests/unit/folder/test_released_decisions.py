@@ -41,9 +41,7 @@ def query(sql):
         return database.execute(sql).fetchone()[0]
 
 
-def test_the_folder_is_migrated_in_place_and_its_decisions_outlast_their_memories(run, release):
-    read_key = "SELECT value FROM state_meta WHERE name = 'key'"
-    key = query(read_key)
+def test_a_folders_decisions_outlast_their_memories(run, release):
     assert query("PRAGMA user_version") == FORMATS[release]
     assert find_files(FOLDER, HOME.encode())
 
@@ -54,7 +52,6 @@ def test_the_folder_is_migrated_in_place_and_its_decisions_outlast_their_memorie
                 memory.delete(entry.id)
         assert {user: describe_address(memory, user) for user in DECIDED} == DECIDED
 
-    assert query(read_key) == key, "a replay would have made a new key"
     assert query("PRAGMA user_version") > 4, "0.6.0 would ignore the verdicts"
     assert not find_files(FOLDER, HOME.encode(), FORGET.encode(), b"Birch")
     assert run("audit", "verify", where=FOLDER).code == 0
