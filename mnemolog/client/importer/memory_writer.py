@@ -21,7 +21,7 @@ from mnemolog.client.importer.items import (
     ExportedMemory,
 )
 from mnemolog.client.importer.report import quote
-from mnemolog.client.importer.shared_tables import SharedTables
+from mnemolog.client.importer.shared_tables import FailedRows, SharedTables
 from mnemolog.client.importer.table_forms import ChosenRow, SharedRow, TableForms
 from mnemolog.client.importer.target import (
     AGENT,
@@ -65,6 +65,7 @@ class MemoryWriter:
         self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
         self._shared_rows: set[tuple[str, str, str]] = set()  # each row's agent, key and text
         self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each former form, with its new ones
+        self.failed_rows = FailedRows()
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
         """Record that a Markdown file was read, so that the memories which it lacks are retired."""
@@ -85,7 +86,7 @@ class MemoryWriter:
         """Store the shared rows, and then retire their former forms and answers."""
         for agent, rows_by_table in self._waiting_rows.items():
             forms = TableForms(self._target, agent, new_form=new_form)
-            tables = SharedTables(self._target, agent)
+            tables = SharedTables(self._target, agent, self.failed_rows)
             for rows in rows_by_table.values():
                 for row in forms.choose(rows):
                     self._add_shared_row(row, tables)
@@ -126,6 +127,7 @@ class MemoryWriter:
             row = self._plan_new_form(item, former, has_expired=has_expired)
         except Invalid as error:
             self._report.add_problem(f"{place}: {error}")
+            self.failed_rows.add_rejected(item.table, item.metadata)
             return None
 
         if not has_expired:
@@ -254,8 +256,11 @@ class MemoryWriter:
                 self._target.replace_metadata(entry, item.metadata)
 
     def flush(self) -> None:
-        """Store the queued memories."""
-        self._target.add_memories(list(self._pending.values()))
+        """Store the queued memories, and record those that are rejected."""
+        for row in self._target.add_memories(list(self._pending.values())):
+            del self._pending[_Identity(row["user"], row["agent"], row["key"])]
+        for _, rejected in self._pending.values():
+            self.failed_rows.add_rejected(str(rejected["metadata"].get(TABLE, "")), rejected["metadata"])
         self._pending.clear()
 
 

@@ -85,6 +85,11 @@ def parse_memory_row(cells: Sequence[Cell], *, has_author: bool) -> dict[str, An
     return row
 
 
+def find_subjects(row: object) -> frozenset[str]:
+    """Return the subjects that a `TableRow` may be stored under, by this release or an earlier one."""
+    return frozenset((row.with_subject.subject, row.with_question.subject) if isinstance(row, TableRow) else ())
+
+
 def _make_personal_fields(cells: Sequence[Cell], *, has_author: bool) -> RowFields | None:
     """Return a row with its text alone, or None if its only text is an answer, which needs its question.
 

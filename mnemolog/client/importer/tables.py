@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import csv
 import re
+from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice, zip_longest
 from typing import NamedTuple
 
-from mnemolog.client.importer.fields import ROLE_FIELDS, TEXT_FIELDS, find_role
+from mnemolog.client.importer.fields import MORE_USER_FIELDS, ROLE_FIELDS, TEXT_FIELDS, USER_FIELDS, find_role
 from mnemolog.client.importer.items import Problem, Record
-from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, parse_memory_row, parse_row
+from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, find_subjects, parse_memory_row, parse_row
+from mnemolog.domain.page_subjects import LABEL_COLUMNS
 from mnemolog.domain.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
@@ -28,6 +31,31 @@ class _Header(NamedTuple):
     separator: str
     headings: list[str]
     names: list[str]
+
+
+class _Lines:
+    """Feeds `csv.reader`, and keeps the lines of the current `row`. `number` is that of the last line taken."""
+
+    def __init__(self, lines: Iterable[str], number: int) -> None:
+        self._lines = iter(lines)
+        self._unread: deque[str] = deque()
+        self.number = number
+        self.row: list[str] = []
+
+    def __iter__(self) -> Iterator[str]:
+        return self
+
+    def __next__(self) -> str:
+        line = self._unread.popleft() if self._unread else next(self._lines)
+        self.row.append(line)
+        self.number += 1
+        return f"{line}\n"
+
+    def rewind(self) -> None:
+        """End the current row after its first line, so that the others are read again."""
+        while len(self.row) > 1:
+            self._unread.appendleft(self.row.pop())
+            self.number -= 1
 
 
 def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
@@ -64,25 +92,85 @@ def _has_roles(records: Iterable[Record | Problem]) -> bool:
 
 def _read_cells(lines: Iterable[str], header: _Header) -> Iterator[Record | Problem]:
     """Yield each row below the header as a list with a cell for each column."""
-    separator, width = header.separator, len(header.names)
-    rows = csv.reader((f"{line}\n" for line in lines), delimiter=separator, skipinitialspace=True, strict=True)
+    feed = _Lines(lines, header.line)
+    rows = csv.reader(feed, delimiter=header.separator, skipinitialspace=True, strict=True)
     while True:
-        line = header.line + rows.line_num + 1
+        line = feed.number + 1
+        feed.row.clear()
         try:
-            values = next(rows, None)
-            if values is None:
-                return
-            check_line(separator.join(values), line)
-        except (csv.Error, Malformed) as error:
+            values = next(rows)
+        except StopIteration:
+            return
+        except Malformed as error:  # The rest of the file is lost, so its subjects are unknown.
             yield Problem(f"line {line}: the CSV cannot be read: {error}")
+            return
+        except csv.Error as error:
+            if _are_swallowed_rows(feed.row[1:], header):
+                feed.rewind()
+            loss = f"; all up to line {feed.number} is left out" if feed.number > line else ""
+            detail = f"line {line}: the CSV cannot be read: {error}{loss}"
+            yield Problem(detail, subjects=_guess_subjects(feed.row, header))
             continue
 
-        values = [value.strip() for value in values]
-        if any(values[width:]):
-            yield Problem(f"line {line}: more cells than the header has. Quote any text that contains {separator!r}")
-        elif any(values):
-            columns = zip_longest(header.names, header.headings, values[:width], fillvalue="")
-            yield Record(f"line {line}", [Cell(*column) for column in columns])
+        if flaw := _find_flaw(values, line, header):
+            yield Problem(f"line {line}: {flaw}", subjects=_find_row_subjects(values, header))
+        elif any(map(str.strip, values)):
+            yield Record(f"line {line}", _make_cells(values, header))
+
+
+def _find_flaw(values: list[str], line: int, header: _Header) -> str:
+    """Return why a row's values cannot be imported, or "" if they can."""
+    try:
+        check_line(header.separator.join(values), line)
+    except Malformed as error:
+        return f"the CSV cannot be read: {error}"
+    if any(map(str.strip, values[len(header.names) :])):
+        return f"more cells than the header has. Quote any text that contains {header.separator!r}"
+    return ""
+
+
+def _make_cells(values: list[str], header: _Header) -> list[Cell]:
+    columns = zip_longest(header.names, header.headings, map(str.strip, values[: len(header.names)]), fillvalue="")
+    return [Cell(*column) for column in columns]
+
+
+def _are_swallowed_rows(lines: list[str], header: _Header) -> bool:
+    """Tell whether the lines after an unclosed quotation mark are rows, rather than the rest of a cell.
+
+    Only a table of questions or titles qualifies. In one that names people, a user's text could pass for another's row.
+    """
+    names = set(header.names)
+    if names.isdisjoint(LABEL_COLUMNS) or not names.isdisjoint((*ROLE_FIELDS, *USER_FIELDS, *MORE_USER_FIELDS)):
+        return False
+
+    for line in filter(str.strip, lines):
+        before_quote, quote, _ = line.partition('"')
+        continues_cell = quote and before_quote.rpartition(header.separator)[2].strip()
+        if continues_cell or len(_split_line(line, header)) != len(header.names):
+            return False
+    # Only the last line may open a cell again, so that no line is read more than twice.
+    return not any('"' in line.replace('""', "") for line in lines[:-1])
+
+
+def _split_line(line: str, header: _Header) -> list[str]:
+    """Return the values in one line, whatever is wrong with its quotation marks."""
+    with suppress(csv.Error):  # A cell is too long.
+        return next(csv.reader([line], delimiter=header.separator, skipinitialspace=True))
+    return []
+
+
+def _guess_subjects(lines: list[str], header: _Header) -> frozenset[str]:
+    """Return the subjects that lines with wrong quotation marks may have."""
+    subjects: set[str] = set()
+    for line in lines:
+        pieces = line.split(header.separator)
+        for values in (_split_line(line, header), pieces, [piece.strip(' "') for piece in pieces]):
+            subjects |= _find_row_subjects(values, header)
+    return frozenset(subjects)
+
+
+def _find_row_subjects(values: list[str], header: _Header) -> frozenset[str]:
+    return find_subjects(parse_memory_row(_make_cells(values, header), has_author=False))
 
 
 def _find_header(lines: list[str]) -> _Header:

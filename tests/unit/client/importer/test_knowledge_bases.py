@@ -1,5 +1,6 @@
 """A knowledge base arrives as its readers see it, or the import says what is missing."""
 
+import gzip
 import json
 import shutil
 from dataclasses import replace
@@ -325,6 +326,62 @@ def test_a_doubtful_row_stays_and_is_named(memory, tmp_path, folder, rows, notic
     assert notice in said
     assert "Dogs?" in said
     assert "Dogs?: Yes." in list_texts(memory)
+
+
+@pytest.mark.parametrize(
+    "damaged",
+    [
+        "Pool?,Open.,,Dogs?",
+        'Pool?,"Open" now.,',
+        '"Pool?,Open.,',
+        'Pool?,"Open.,',
+        "Pool?,Open.,some day",
+        pytest.param(f"Pool?,{'x' * 2**20},", id="too large"),
+    ],
+)
+@pytest.mark.parametrize("last_row", ["Bar?,No.,", '"Bar?","No.",'])
+def test_a_failed_row_keeps_only_its_own_answer(memory, tmp_path, damaged, last_row):
+    header = "question,answer,expires"
+    old_rows = ["Dogs?,Yes.,", "Pool?,Heated.,", "Pool?,Closed.,", "Cats?,Yes.,", "Bar?,Yes.,"]
+    bring(memory, tmp_path, {"faq.csv": "\n".join([header, *old_rows])})
+
+    new_rows = ["Dogs?,No.,", "Pool?,Heated.,", damaged, "Cats?,No.,", last_row]
+    preview = bring(memory, tmp_path, {"faq.csv": "\n".join([header, *new_rows])}, write=False)
+    assert bring(memory, tmp_path, {}) == preview
+    assert (preview.failed, preview.retired) == (1, 3)
+    assert list_texts(memory) == ["Bar?: No.", "Cats?: No.", "Dogs?: No.", "Pool?: Closed.", "Pool?: Heated."]
+
+
+def test_another_files_problem_keeps_no_answer(memory, tmp_path):
+    others = {"prices.csv": "item,price\ntea,3", "spa.csv": "question,answer\nDogs?,No,never", "cut.json": "[{"}
+    for answer in ("Yes.", "No."):
+        assert bring(memory, tmp_path, {"faq.csv": f"question,answer\nDogs?,{answer}", **others}).failed >= len(others)
+    assert list_texts(memory) == ["Dogs?: No."]
+
+
+def test_a_truncated_table_retires_nothing(memory, tmp_path):
+    table = tmp_path / "faq.csv.gz"
+    table.write_bytes(gzip.compress(b"question,answer\nDogs?,Yes."))
+    bring(memory, tmp_path, {})
+
+    blank_rows = (b" " * 4_096 + b"\n") * 1_024
+    table.write_bytes(gzip.compress(b"question,answer\nDogs?,On a leash.\n" + blank_rows + b"Dogs?,Yes.")[:-30])
+    assert bring(memory, tmp_path, {}).failed == 1
+    assert list_texts(memory) == ["Dogs?: On a leash.", "Dogs?: Yes."]
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        'question,answer\nDogs?,"Yes.\nSay "sit", and wait."',
+        'question,answer\nDogs?,"Yes.\nOn a leash',
+        'user,title,text\nann,Note,"I quote:\nbob,Note,Owes Ann money.',
+    ],
+)
+def test_the_rest_of_a_damaged_cell_is_not_taken_for_a_row(memory, tmp_path, table):
+    report = bring(memory, tmp_path, {"faq.csv": table})
+    assert report.memories == 0
+    assert "all up to line 3 is left out" in report.problems[0]
 
 
 def test_the_report_names_a_message_that_is_taken_for_an_erased_one(memory, tmp_path):
