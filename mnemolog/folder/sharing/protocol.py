@@ -47,7 +47,7 @@ RECORD_READS = "folder.record_reads"
 
 PROGRAM_ACTOR = "anonymous"
 HEARTBEAT_SECONDS = 0.5
-_PROTOCOL = 2  # part of `get_version`, so processes with different numbers refuse each other
+_PROTOCOL = 3  # part of `get_version`, so processes with different numbers refuse each other
 _SIZES = struct.Struct("!IQ")  # begins each frame: the bytes of its header, and of its body
 _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100
@@ -62,7 +62,8 @@ class Call(NamedTuple):
     """An operation with its arguments as JSON. `key` is its idempotency key.
 
     Facts and usage records name the `actor`. `program` has the caller's own settings as JSON, if there are any.
-    `on_progress` stays in the caller's process, and is told how far a long call has come.
+    `on_progress` stays in the caller's process, and is told how far a long call has come. With `accepts_overdue`, the
+    call runs even during a missed sweep (`missed_sweep.py`).
     """
 
     operation: str
@@ -72,6 +73,7 @@ class Call(NamedTuple):
     actor: str = PROGRAM_ACTOR
     program: str = ""
     on_progress: Callable[[str, int, int], None] | None = None
+    accepts_overdue: bool = False
 
 
 class HolderReply(NamedTuple):
