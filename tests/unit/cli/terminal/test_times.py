@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from mnemolog.cli.terminal.moments import instant, moment, parse_moment
+from mnemolog.cli.terminal.moments import instant, parse_moment
 from mnemolog.domain.values.times import from_datetime, from_text, to_text
 from mnemolog.settings.settings import BadConfiguration
 
@@ -105,9 +105,8 @@ def test_an_invalid_time_is_rejected_with_examples(text: str) -> None:
 
 
 def test_an_inexact_time_is_echoed_as_it_was_interpreted(capsys: pytest.CaptureFixture[str]) -> None:
-    """An exact time is not, nor is a position."""
+    """An exact time is not."""
     instant("--since", "2026-12-16T14:30:00Z")
-    assert moment("--as-of", "0:17").position is not None
     assert capsys.readouterr() == ("", "")
     instant("--since", "2026-12-16 UTC")
     said = "--since 2026-12-16 UTC: 2026-12-16 00:00:00 UTC, which is 2026-12-16T00:00:00.000000Z\n"

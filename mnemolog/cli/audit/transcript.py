@@ -1,0 +1,122 @@
+"""Print a user's past state for a person to read: when, where, who and what.
+
+A stored text stays within the last column, line by line, so it cannot pass for another entry.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from mnemolog.audit.past.state_at import identify_lost
+from mnemolog.cli.terminal.tables import strip_controls, table
+from mnemolog.domain.bookkeeping import is_note
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.renaming import is_renaming
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls
+from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.times import from_text, to_text
+
+_COLUMNS = ("Time (UTC)", "Where", "Speaker", "Text")
+_SPACE = re.compile(r"\s")  # such as a tab or a no-break space, which a table would show as a control character
+
+
+class _Line(NamedTuple):
+    time: str = ""
+    place: str = ""
+    speaker: str = ""
+    text: str = ""
+
+
+def print_transcript(rows: Sequence[Json], erased: Sequence[Json], as_of: int) -> None:
+    """Print the memories, messages and events among the rows, and then the erased items. `as_of` is in µs."""
+    if lines := list(_list_lines(rows, as_of)):
+        table(_COLUMNS, lines)
+    else:
+        sys.stdout.write("No memories, messages or events are left from that time.\n")
+
+    if erasures := dict.fromkeys(map(_describe_erased, erased)):
+        sys.stdout.write("\nErased since:\n")
+        sys.stdout.writelines(f"  {strip_controls(erasure)}\n" for erasure in erasures)
+    sys.stdout.write("\nAdd --json for ids, metadata, spaces and tokens.\n")
+
+
+def _list_lines(rows: Sequence[Json], as_of: int) -> Iterator[_Line]:
+    """Yield the lines of all entries, in the order of storing."""
+    session_names = {row["id"]: row.get("deduplication_key") for row in rows if row["kind"] == "session"}
+    has_several_agents = len({row["agent"] for row in rows if row["kind"] in {"memory", "message"}}) > 1
+
+    for row in rows:
+        if row["kind"] == "memory":
+            yield from _lay_out(row, _name_memory(row, as_of), [(row["agent"], row["content"])])
+        elif row["kind"] == "message" and not is_note(row):
+            agent = f" with {row['agent']}" if has_several_agents else ""
+            yield from _lay_out(row, f"conversation {row['group']}{agent}", _list_utterances(row))
+        elif row["kind"] == "event":
+            yield from _lay_out_event(row, session_names)
+
+
+def _lay_out_event(row: Json, session_names: Mapping[str, str | None]) -> Iterator[_Line]:
+    session = session_names.get(row["session"]) or row["session"]
+    emitter = row["emitter"].get("id") or row["emitter"]["type"]
+    body = canonical_json.text(row["body"]) if row["body"] else ""
+    return _lay_out(row, f"session {session}", [(emitter, f"{row['type']} {body}")])
+
+
+def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> Iterator[_Line]:
+    """Yield an entry's lines: each speaker with their text, and then the entry's other dates and its state."""
+    lines = [
+        _Line(speaker="" if number else speaker, text=_SPACE.sub(" ", line))
+        for speaker, text in utterances
+        for number, line in enumerate(text.splitlines() or [""])
+    ]
+
+    backfilled = row.get("said", row.get("known"))
+    time = row["created"] if backfilled is None else to_text(backfilled)
+    yield lines[0]._replace(time=_format_time(time), place=place)
+    yield from lines[1:]
+
+    if backfilled is not None:
+        yield _Line(_format_time(row["created"]), "  (stored)")
+    if row.get("updated", row["created"]) != row["created"]:
+        yield _Line(_format_time(row["updated"]), "  (last changed)")
+    if row.get("withdrawn"):
+        yield _Line(place="  (withdrawn)")
+
+
+def _name_memory(row: Json, as_of: int) -> str:
+    has_expired = row.get("expires") and from_text(row["expires"]) <= as_of
+    kind = "retired memory" if row.get("retired") or has_expired else "memory"
+    return f"{kind} {row['key']}" if row.get("key") else kind
+
+
+def _list_utterances(message: Json) -> list[tuple[str, str]]:
+    """Return a message's words and its tool calls, each with its speaker."""
+    if is_renaming(message):
+        return [("new title", message["title"])]
+
+    role = message["role"].lower()
+    speaker = f"{role} {message['name']}" if message.get("name") else role
+    calls = [("tool call", f"{call.name}({call.arguments})") for call in extract_calls(message["metadata"])]
+    if message["content"] == NO_WORDS:
+        return calls or [(speaker, "")]
+    return [(speaker, message["content"]), *calls]
+
+
+def _describe_erased(lost: Json) -> str:
+    kind, identifier = identify_lost(lost["stream"], lost["subject"])
+    erasure = lost["erased"]
+    parts = [f"{_format_time(erasure['time'])} {kind} {identifier}, by {erasure['actor']}"]
+    if not lost["sure"]:
+        parts.append("may have been written later")
+    if not lost["ownerKnown"]:
+        parts.append("its user is no longer known")
+    return "; ".join(parts)
+
+
+def _format_time(timestamp: str) -> str:
+    """Shorten `2026-12-18T14:30:00.000000Z` to `2026-12-18 14:30:00`."""
+    return timestamp.partition(".")[0].replace("T", " ")
