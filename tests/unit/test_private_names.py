@@ -25,23 +25,28 @@ ROOT = Path(__file__).parents[2]
 PRIVATE_NAMES = {
     "uvicorn": {
         "uvicorn.protocols.http.httptools_impl:HttpToolsProtocol": (
-            "_should_upgrade _unsupported_upgrade_warning cycle headers loop parser scope transport url"
+            "_unsupported_upgrade_warning cycle headers loop parser scope transport url"
             " on_message_begin on_headers_complete on_body on_message_complete send_400_response"
         ),
         "uvicorn:Server": "main_loop on_tick server_state should_exit",
     },
     "redis": {"redis.asyncio.connection:Connection": "_connect _connection_arguments"},
+    "kafka-python": {"kafka:KafkaProducer": "_metadata", "kafka.cluster:ClusterMetadata": "partitions_for_topic"},
     "aiokafka": {
         "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
         "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher _isolation_level",
         "aiokafka.admin:AIOKafkaAdminClient": "_client",
-        "aiokafka:AIOKafkaClient": "_request_timeout_ms",
+        "aiokafka:AIOKafkaClient": "_conns _request_timeout_ms fetch_all_metadata",
+        "aiokafka.conn:AIOKafkaConnection": "_on_close_cb _requests _writer",
+        "aiokafka.consumer.group_coordinator:GroupCoordinator": "coordinator_id request_rejoin",
+        "aiokafka.producer.message_accumulator:MessageAccumulator": "_batches fail_all",
+        "aiokafka.producer.message_accumulator:MessageBatch": "_drain_waiter",
         "aiokafka.consumer.fetcher:Fetcher": "_max_partition_fetch_bytes _pending_tasks",
         "aiokafka.consumer.fetcher:PartitionRecords": "_unpack_records",
         "aiokafka.record.default_records:_DefaultRecordBatchPy": "_buffer",
     },
     "faust-streaming": {
-        "faust:Worker": "_setup_logging",
+        "faust:Agent": "_execute_actor",
         "faust:App": "_new_transport",
         "faust.transport.consumer:Consumer": "_acked _acked_index _add_gap _filter_tps_with_pending_acks _new_offset",
         "faust.transport.drivers.aiokafka:Consumer": "_new_consumer_thread",
@@ -72,7 +77,8 @@ def test_a_library_still_has_the_names(library):
 @pytest.mark.parametrize("library", [*PRIVATE_NAMES, "langchain", "openai-agents", "transformers", "wordfreq"])
 def test_a_library_is_capped_at_a_minor_version(library):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    requirements = [Requirement(line) for extra in project["optional-dependencies"].values() for line in extra]
+    groups = [project["dependencies"], *project["optional-dependencies"].values()]
+    requirements = [Requirement(line) for group in groups for line in group]
     bounds = [requirement.specifier for requirement in requirements if requirement.name == library]
     assert bounds
     assert not any(f"{major}.999" in bound for bound in bounds for major in range(read_pinned_major(library), 1_000))
