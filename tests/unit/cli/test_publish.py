@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import io
 import json
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from mnemolog.producers import Publisher
 from tests.support.command_line import Run, Said
+from tests.support.publishing import FakeTransport, inbox_event
 
 pytestmark = pytest.mark.unit
 GONE = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
@@ -192,3 +195,43 @@ def test_a_turn_is_published_as_data_or_as_whole_events(run: Run, tmp_path: Path
     assert "line 3: not sent: tenant: " in said.err
     asked, answered = map(json.loads, run("log", "show", "--json").out.splitlines())
     assert answered["value"]["body"]["question"] in json.dumps(asked)
+
+
+def test_an_ignored_source_and_time_get_one_warning_each(run: Run, tmp_path: Path) -> None:
+    times = [(datetime.now(UTC) - timedelta(minutes=minutes)).isoformat() for minutes in (1, 61, 62)]
+    file = lines(tmp_path / "in.jsonl", memory(), *(inbox_event(time, time=time).decode() for time in times))
+
+    report, said = published(run, file)
+    assert (report["accepted"], said.code) == (4, 0)
+    assert said.err.count("`source`") == said.err.count("line 2: an event's `source` is ignored") == 1
+    assert said.err.count("`time`") == said.err.count("line 3: an event's `time`") == 1
+    assert "`source`" not in published(run, file, "--actor", "agent/planner")[1].err
+
+
+@pytest.mark.parametrize(
+    ("server", "token"),
+    [
+        ("https://memory.test/api", "secret"),
+        ("https://Memory.test:443/api/", "secret"),
+        ("http://memory.test/api", ""),
+        ("https://memory.test:8443/api", ""),
+        ("https://memory.test/other", ""),
+        ("https://memory.test.other.test/api", ""),
+        ("https://memory.test:port/api", ""),
+    ],
+)
+def test_the_token_variable_goes_only_to_its_own_server(run, tmp_path, monkeypatch, server, token):
+    tokens = []
+
+    def open_publisher(_server, **options):
+        tokens.append(options["token"])
+        return Publisher(FakeTransport())
+
+    monkeypatch.setattr("mnemolog.cli.publish.Publisher", open_publisher)
+    monkeypatch.setenv("MNEMOLOG_URL", "https://memory.test/api")
+    monkeypatch.setenv("MNEMOLOG_TOKEN", "secret")
+    file = lines(tmp_path / "in.jsonl", memory())
+
+    published(run, file, "--to", server)
+    published(run, file, "--to", server, "--credentials", str(lines(tmp_path / "token.json", {"token": "own"})))
+    assert tokens == [token, "own"]

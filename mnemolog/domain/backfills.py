@@ -1,0 +1,40 @@
+"""Notice a backfill that relies on a CloudEvent's `time`, which is not stored.
+
+`created` is never filled from `time`: an SDK gives each retry a new one, which would make it another command, and
+messages with `created` count as history, which teaches no wishes.
+"""
+
+from __future__ import annotations
+
+from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.times import SECOND, from_text
+
+UNDATED_WARNING = (
+    "an event's `time` is over an hour old, but its data is dated when it is stored. To keep the time, set `created`"
+    " on each message, memory or event"
+)
+_TOLERANCE = 3_600 * SECOND
+_MAX_SENDERS = 100
+
+
+def is_undated_backfill(time: object, command: Command, arrival: int) -> bool:
+    """Tell whether an event's `time` is over an hour before its `arrival` (µs), while a part lacks `created`."""
+    try:
+        is_old = isinstance(time, str) and arrival - from_text(time.upper()) > _TOLERANCE
+    except ValueError:
+        return False
+    return is_old and any(getattr(part, "created", "") is None for part in command.parts)
+
+
+class BackfillWarnings:
+    """Gives one warning for each sender. Senders choose their own names, so only the first hundred get one."""
+
+    def __init__(self) -> None:
+        self._senders: set[tuple[str, str]] = set()
+
+    def take(self, tenant: str, actor: str) -> str | None:
+        """Return the warning about a sender, unless it has been given."""
+        if (tenant, actor) in self._senders or len(self._senders) >= _MAX_SENDERS:
+            return None
+        self._senders.add((tenant, actor))
+        return f"{UNDATED_WARNING}. This is logged only once for {actor!r} of the tenant {tenant!r}"
