@@ -1,0 +1,119 @@
+"""`topics dead-letters --events` returns the events of a bad deploy, and `publish` sends them again."""
+
+import asyncio
+import base64
+import json
+from contextlib import closing
+
+import pytest
+from kafka import KafkaProducer
+
+from mnemolog.cli.main import main
+from mnemolog.domain.values.times import DAY
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.process.clock import now
+from mnemolog.workers.inbox.router import Router
+from mnemolog.workers.log.kafka_expiry import delete_old
+from mnemolog.workers.log.kafka_records import headers_of
+from tests.support.publishing import inbox_event
+from tests.support.signing import AUTHORITY
+from tests.support.system.routers import forward
+from tests.support.system.sequencers import Sequencers
+
+pytestmark = pytest.mark.system
+EVENTS = ["topics", "dead-letters", "--events", "--tenant", "acme", "--source", "agent/planner"]
+WRONG = {"user": "ann", "text": "Größe\x1b[2J\u2028", "channel": "web"}
+
+
+@pytest.fixture
+def cluster(kafka, monkeypatch):
+    cluster = kafka.topics(1)
+    for name, value in (("KAFKA", cluster.servers), ("PARTITIONS", "1"), ("TOPIC_PREFIX", cluster.prefix)):
+        monkeypatch.setenv(f"MNEMOLOG_{name}", value)
+    return cluster
+
+
+def make_event(identifier, **attributes):
+    return inbox_event(str(identifier), **{"type": "memories.add.v1", "data": WRONG} | attributes)
+
+
+def send(cluster, *values, headers=None):
+    with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
+        for future in [producer.send(cluster.topic(INBOX), value, b"ann", headers) for value in values]:
+            future.get(60)
+
+
+def print_events(capsys, *options):
+    assert main([*EVENTS, *options]) == 0
+    output, summary = capsys.readouterr()
+    assert "\x1b" not in output
+    return [json.loads(line) for line in output.splitlines()], summary
+
+
+def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monkeypatch, capsys):
+    send(cluster, *map(make_event, range(250)))
+    with monkeypatch.context() as patch:
+        patch.setattr(Router, "_commit", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            asyncio.run(forward(cluster))
+    asyncio.run(forward(cluster))
+    asyncio.run(delete_old(cluster, INBOX, now() + DAY, {0: 10}))
+
+    events, summary = print_events(capsys)
+    assert all(event.pop("time") for event in events)
+    assert events == [json.loads(make_event(number)) for number in range(10, 250)]
+    assert "240 events printed; left out: 10 no longer in Kafka\n" in summary
+    assert "can bring back a user who was forgotten" in summary
+    assert [event["id"] for event in print_events(capsys, "--last", "2")[0]] == ["248", "249"]
+
+
+def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluster, tmp_path, capsys):
+    async def decide():
+        await forward(cluster)
+        async with Sequencers(cluster, tmp_path) as sequencers:
+            await sequencers.drain()
+
+    printed = [
+        make_event("turn", type="conversations.add.v1"),
+        make_event("event", type="events.add.v1"),
+        make_event("base64", data=None, data_base64=base64.b64encode(json.dumps(WRONG).encode()).decode()),
+        make_event("nan", score=float("nan")),
+    ]
+    others = [
+        make_event(1, tenant="bolt"),
+        make_event(2, source="agent/other"),
+        make_event(3, tenant=None),
+        make_event(4, type="owner.erase-owner.v1"),
+        make_event(5, type=["memories.add.v1"]),
+        make_event(6, type="policy.set-retention.v1", data={"parts": [{"memory_days": 0}]}),
+        make_event(7, data={"user": "ann", "key": "home", "text": "Oslo", "expected": 3}),
+        b"{",
+    ]
+    send(cluster, *printed, *others)
+    attributes = {f"ce_{name}": text for name, text in json.loads(make_event("binary")).items() if name != "data"}
+    # The headers do not count for a whole event, which is what `publish` would read.
+    send(cluster, json.dumps(WRONG).encode(), others[3], headers=headers_of(attributes))
+    asyncio.run(decide())
+
+    events, summary = print_events(capsys)
+    assert [event["id"] for event in events] == ["turn", "event", "base64", "nan", "binary"]
+    assert all(event["data"] == WRONG for event in events)
+    assert "3 without this tenant and source, 3 of other types, 2 rejected for other reasons, 1 unreadable" in summary
+
+
+@pytest.mark.parametrize(
+    ("options", "remedy"),
+    [
+        ("--events --tenant acme", "needs --tenant and --source"),
+        ("--events --source agent/shop", "needs --tenant and --source"),
+        ("--tenant acme", "add --events"),
+        ("--events --tenant acme --source operator/publish", "does not begin with"),
+        ("--events --tenant bank --source agent/shop", "must sign"),
+        ("--events --tenant bank/branch --source agent/shop", "must sign"),
+    ],
+)
+def test_a_sender_that_the_inbox_would_not_take_is_refused(kafka, options, remedy, monkeypatch, capsys):
+    monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "bank")
+    monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
+    assert main(["topics", "dead-letters", "--kafka", kafka.servers, *options.split()]) == 2
+    assert remedy in capsys.readouterr().err
