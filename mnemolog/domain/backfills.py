@@ -1,7 +1,7 @@
 """Notice a backfill that relies on a CloudEvent's `time`, which is not stored.
 
 `created` is never filled from `time`: an SDK gives each retry a new one, which would make it another command, and
-messages with `created` count as history, which teaches no wishes.
+`created` turns automatic learning off.
 """
 
 from __future__ import annotations

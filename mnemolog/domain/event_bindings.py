@@ -13,7 +13,6 @@ import codecs
 import re
 from collections.abc import Mapping
 from typing import Any
-from urllib.parse import unquote_to_bytes
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.model_apis.results import RESULT_FIELDS
@@ -25,6 +24,7 @@ _CHARSET = re.compile(r';\s{0,9}charset="?([\w-]{1,20})', re.IGNORECASE | re.ASC
 _CHARSETS = frozenset({"utf-8", "utf-16", "utf-16-be", "utf-16-le", "ascii", "iso8859-1", "iso8859-15", "cp1252"})
 _REGISTRY_PREFIX = re.compile(rb"\x00.{4}(?=\s*\{)|\x00.{8}(?=\s*\{)", re.DOTALL)
 """A zero byte and the id of a schema, in 4 bytes as Confluent's serializers write it, or in 8 as Apicurio's may."""
+_PERCENT_ENCODED = re.compile(r"%([0-9A-Fa-f]{2})")  # "%C3"
 _QUOTED_PAIR = re.compile(r"\\(.)")
 """A character after a backslash, in a header's quoted string (RFC 9110, section 5.6.4)."""
 
@@ -61,7 +61,7 @@ def _decode_http_attribute(text: str) -> str:
     if len(text) > 1 and text[0] == text[-1] == '"':
         text = _QUOTED_PAIR.sub(r"\1", text[1:-1])
     try:
-        return unquote_to_bytes(text.encode("latin-1")).decode()
+        return _PERCENT_ENCODED.sub(lambda byte: chr(int(byte[1], 16)), text).encode("latin-1").decode()
     except UnicodeError:  # JavaScript's SDK encodes nothing, so Node sends Latin-1.
         return text
 
