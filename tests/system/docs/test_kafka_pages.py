@@ -180,7 +180,7 @@ def test_the_story_of_the_publishing_page(site, terminal):
 
     with Page("kafka/publishing.md", "## Publish a turn", "## Other ways in") as page:
         terminal.run(page.take("inbox=True", site.address))
-        for program in ("def put_home", "def say", "memory.given", "memory.history"):
+        for program in ("def put_home", "def say", "memory.given", "I fly tomorrow", "memory.history"):
             printed = terminal.run(page.take(program))
 
         terminal.run(page.take("audit replay", {"TIME": printed.strip()}))
@@ -474,6 +474,7 @@ def test_a_deployment_is_watched_gets_a_standby_and_is_upgraded(site, terminal, 
         page.take("kafka-consumer-groups.sh")
         page.take("scan_iter")  # test_stores_page.py runs these two.
         page.take("QdrantClient")
+        page.take("--events")  # publishing/test_repair.py runs this.
 
         terminal.run(page.take("/health/ready", {"9090": str(site.worker_port)}))
         for command in ("projections status", "outcomes tail", "projections rebuild"):

@@ -3,7 +3,11 @@
 import asyncio
 import base64
 import json
+import os
+import shutil
+import sys
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from kafka import KafkaProducer
@@ -19,6 +23,7 @@ from tests.support.publishing import inbox_event
 from tests.support.signing import AUTHORITY
 from tests.support.system.routers import forward
 from tests.support.system.sequencers import Sequencers
+from tests.support.terminal import Page, Terminal
 
 pytestmark = pytest.mark.system
 EVENTS = ["topics", "dead-letters", "--events", "--tenant", "acme", "--source", "agent/planner"]
@@ -48,6 +53,32 @@ def print_events(capsys, *options):
     output, summary = capsys.readouterr()
     assert "\x1b" not in output
     return [json.loads(line) for line in output.splitlines()], summary
+
+
+@pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
+def test_the_manuals_repair_stores_each_event_once_as_its_sender(cluster, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
+    send(cluster, *(make_event(text, source="agent/billing", data=WRONG | {"text": text}) for text in "abc"))
+
+    async def repair(terminal):
+        await forward(cluster)
+        async with Sequencers(cluster, tmp_path) as sequencers:
+            typing = asyncio.create_task(asyncio.to_thread(terminal.run, Page("kafka/operations.md").take("--events")))
+            while not typing.done():
+                await sequencers.drain()
+                await asyncio.wait([typing], timeout=0.2)
+            assert "3 accepted" in typing.result()
+
+            # The corrected program sends one of them again.
+            send(cluster, make_event("a", source="agent/billing", data={"user": "ann", "text": "a"}))
+            await forward(cluster)
+            await sequencers.drain()
+            return [json.loads(fact.value)["body"] for fact in await sequencers.facts() if "ce_type" in fact.headers]
+
+    with Terminal(monkeypatch) as terminal:
+        assert [fact["content"] for fact in asyncio.run(repair(terminal))] == ["a", "b", "c"]
 
 
 def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monkeypatch, capsys):
