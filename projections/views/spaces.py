@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from mnemolog.domain.aggregates.named_session import SPACE_KEY
 from mnemolog.domain.aggregates.space import SpaceCreated, SpaceDeleted, SpaceErased, SpaceUpdated
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import dump_given
@@ -28,6 +29,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 Put(key, row),
                 Rank(key, "user", keys.by_invoker("spaces", fact.tenant, created.user), fact.time),
                 Rank(key, "tenant", keys.index("spaces", fact.tenant), fact.time),
+                *(_rank_named(key, fact, created.user) if created.deduplication_key == SPACE_KEY else ()),
             ]
         case SpaceUpdated() as change:
             return [Put(key, dump_given(change))]
@@ -39,3 +41,11 @@ def view(fact: Fact) -> Sequence[Op]:
             return [Drop(key)]
         case _:
             return []
+
+
+def _rank_named(key: str, fact: Fact, user: str) -> Sequence[Op]:
+    """List the space of a user's named sessions under that user, and for retention."""
+    return [
+        Rank(key, "named", keys.by_invoker(keys.NAMED_SPACES, fact.tenant, user), fact.time),
+        Rank(key, "age", keys.index(keys.NAMED_SPACES, fact.tenant), fact.time),
+    ]
