@@ -29,13 +29,15 @@ export interface TurnOptions {
   /** Take it from your login. */
   user: string;
   chat: string;
-  /** The user's words. Pass either this or `regenerates`. */
+  /** The user's words. Pass either this, `resumes` or `regenerates`. */
   question?: string;
+  /** The `questionId` of the turn that goes on, as after an approval. It holds for weeks, and after later turns. */
+  resumes?: string;
   /** The `questionId` of the turn whose answer is to be replaced. */
   regenerates?: string;
   /** The `questionId` of the turn that `question` replaces, with all later turns. */
   edits?: string;
-  /** The idempotency key. A retry, or the request that brings an approval, sends the same one. */
+  /** The idempotency key. A retry sends the same one, and so does the approval of a call in a regeneration. */
   key?: string;
   /** The most tokens for the chat so far. */
   window?: number;
@@ -114,28 +116,36 @@ class Turn {
   #lastWrite: Promise<unknown> = Promise.resolve();
 
   private constructor(options: TurnOptions) {
-    this.#options = { ...options, key: options.key ?? crypto.randomUUID() };
+    this.#options = { ...options, key: options.key ?? options.resumes ?? crypto.randomUUID() };
   }
 
   static async begin(options: TurnOptions) {
     // A missing name would become "undefined", which all such users would share.
     if (!options.user || !options.chat) throw new TypeError("withMemory needs a `user` and a `chat`");
     const turn = new Turn(options);
-    await turn.load();
+    await turn.load(options.resumes);
     return turn;
   }
 
-  /** Store the question, unless this key has done so, and read where the turn stands. */
-  async load() {
+  /** Read where the turn stands. Without its id, first store the question, unless this key has done so. */
+  async load(questionId?: string) {
     const { question, edits, regenerates, window = 8000, filters } = this.#options;
     const prompt = { ...filters, window, tools: "anthropic" };
-    this.state = regenerates
-      ? await this.#send("POST", [regenerates, "regenerate"], prompt)
-      : await this.#send("POST", [], { ...prompt, question, edits });
+    if (regenerates) this.state = await this.#send("POST", [regenerates, "regenerate"], prompt);
+    else if (questionId) this.state = await this.#resume(questionId, prompt);
+    else this.state = await this.#send("POST", [], { ...prompt, question, edits });
 
     if (!this.state.seen) throw new Error("withMemory needs a server of mnemolog 0.8.0 or newer");
     if (this.state.question.withdrawn || this.state.answer?.withdrawn) throw new NoAnswer("withdrawn");
     this.openCalls = new Set(this.state.calls.map((call) => call.id));
+  }
+
+  /** Read a stored turn. If it has an answer, keep that instead of replacing it. */
+  async #resume(questionId: string, prompt: object): Promise<TurnState> {
+    const state = await this.#send<TurnState>("POST", [questionId, "regenerate"], prompt);
+    const answerId = state.replaces?.[0];
+    const answer = answerId ? await this.#request<Message>("GET", ["messages", answerId]) : state.answer;
+    return { ...state, answer, replaces: null, calls: answer ? [] : state.calls };
   }
 
   async storeReply(content: Reply["content"], { unified, raw }: Reply["finishReason"]) {
@@ -225,9 +235,13 @@ class Turn {
     return result;
   }
 
-  async #send<Result>(method: string, route: string[], body: object): Promise<Result> {
-    const { user, chat, key } = this.#options;
-    const path = ["for-user", "conversations", chat, "turns", ...route].map(encodeURIComponent).join("/");
+  #send<Result>(method: string, route: string[], body: object) {
+    return this.#request<Result>(method, ["conversations", this.#options.chat, "turns", ...route], body);
+  }
+
+  async #request<Result>(method: string, route: string[], body?: object): Promise<Result> {
+    const { user, key, regenerates } = this.#options;
+    const path = ["for-user", ...route].map(encodeURIComponent).join("/");
     const headers = {
       Authorization: `Bearer ${process.env.MNEMOLOG_TOKEN}`,
       "Content-Type": "application/json",
@@ -237,6 +251,7 @@ class Turn {
 
     const response = await fetch(`${process.env.MNEMOLOG_URL}/${path}`, { method, headers, body: JSON.stringify(body) });
     if (response.status === 409 && route.at(-1) === "answer") throw new NoAnswer("overtaken");
+    if (response.status === 404 && route.at(-1) === "regenerate" && !regenerates) throw new NoAnswer("withdrawn");
     if (!response.ok) throw new Error(`mnemolog returned ${response.status}: ${await response.text()}`);
     return (await response.json()) as Result;
   }
@@ -252,7 +267,7 @@ function createMiddleware(turn: Turn): LanguageModelMiddleware {
       if (turn.failure) throw turn.failure;
       await storeOtherResults(turn, params.prompt);
       const isResumed = turn.state.calls.length > 0 && turn.ownCalls.size === 0;
-      if (isResumed) await turn.load(); // The dialogue then has the results of approved calls.
+      if (isResumed) await turn.load(turn.state.question.id); // The dialogue then has the results of approved calls.
       return { ...params, prompt: buildPrompt(turn, params.prompt) };
     },
 

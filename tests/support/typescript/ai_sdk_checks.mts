@@ -83,12 +83,11 @@ class App {
 
   /** Ask for a refund that needs an approval, and decide on it. Return the request that brings the decision. */
   async decide(approved: boolean) {
-    const request = { question: "Refund order 7.", key: "1" };
     this.needsApproval = true;
-    const { content } = await this.ask(request, REFUND);
+    const { content, questionId } = await this.ask({ question: "Refund order 7.", key: "1" }, REFUND);
     const { approvalId } = content.find((part) => part.type === "tool-approval-request")!;
     this.history.push({ role: "tool", content: [{ type: "tool-approval-response", approvalId, approved }] });
-    return request;
+    return { resumes: questionId }; // It has no key, since that may have expired.
   }
 
   async tellFact() {
@@ -186,4 +185,17 @@ check("an approval that arrives while the tool runs does not run it again", asyn
   app.whilePaying = () => app.ask(request, { text: "It may be paid." });
   await app.ask(request, { text: "Done." });
   assert.deepEqual(app.paid, [7]);
+});
+
+check("an approval may also come with the question and key of its turn", async (app) => {
+  await app.decide(true);
+  for (const _click of [1, 2]) await app.ask({ question: "Refund order 7.", key: "1" }, { text: "Done." });
+  assert.deepEqual([app.paid, app.prompts.length], [[7], 2]);
+});
+
+check("an approval runs nothing once its question is erased", async (app) => {
+  const request = await app.decide(true);
+  await app.send("DELETE", "/conversations/shop");
+  await assert.rejects(app.ask(request, { text: "Done." }), { reason: "withdrawn" });
+  assert.deepEqual(app.paid, []);
 });

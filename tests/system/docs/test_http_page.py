@@ -75,7 +75,7 @@ def node_project(tmp_path):
 def test_the_middleware_for_vercels_ai_sdk_passes_tsc_and_its_checks(run_script, tmp_path):
     shutil.copy(ROOT / "tests/support/typescript/ai_sdk_checks.mts", tmp_path)
     compile_checks = "npx tsc --strict --skipLibCheck --module nodenext ai_sdk_checks.mts"
-    assert "# pass 22\n" in run_script(f"{compile_checks}; node --test-reporter tap ai_sdk_checks.mjs")
+    assert "# pass 26\n" in run_script(f"{compile_checks}; node --test-reporter tap ai_sdk_checks.mjs")
 
 
 @pytest.mark.usefixtures("node_project")
