@@ -32,10 +32,10 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_LATE_REPLIES = (LAST_RELEASE, "f97b024b")
+WITH_LATE_REPLIES = (LAST_RELEASE, "3dc87f58", "f97b024b")
 WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
-"""0.7.0 down to 0.2.0."""
+"""0.8.0 down to 0.2.0."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -165,7 +165,7 @@ def undo_published_question(cluster, url):
 
 
 def check_late_reply(cluster, url, undo, commit):
-    """A reply to that question now joins its undo, which only the migrated snapshot can have told."""
+    """A reply to that question now joins its undo, which the snapshot of 0.5.0 does not know."""
     publish_message(cluster, "after", "assistant", question="question")
     with Memory(url) as memory:
         chat = memory.conversation("chat", user="una")
@@ -194,8 +194,6 @@ def start_agent(stack, url, old, commit):
             chat = memory.conversation("shop", user="pia")
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)
 
-        if commit not in WITH_LATE_REPLIES:  # Without learned memories, its snapshot lacks nothing.
-            assert any("migrating the snapshot" in log.read_text() for log in stack.folder.glob("sequencer-*.log"))
         check_late_reply(cluster, url, undo, commit)
 
     return check
@@ -264,7 +262,7 @@ def assert_nothing_is_replayed(stack, router):
 
 
 def assert_nothing_is_rebuilt(stack, before, after):
-    """A new sequencer starts from the old one's snapshots, and no process has discarded views or vectors."""
+    """A new sequencer starts in the old one's folder, and no process has discarded views or vectors."""
     folder = before["sequencer"].log.with_suffix("")
     assert len(list(folder.glob("snapshots/*.db"))) == stack.cluster.partitions
     after["sequencer"].stop()

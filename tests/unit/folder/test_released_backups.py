@@ -17,7 +17,18 @@ from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
-RELEASES = ["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85", "049be9c5", "f97b024b", "3dc87f58"]
+RELEASES = [
+    "fd3f048",
+    "f761e94",
+    "e4da470",
+    "38f171e3",
+    "a7fbf969",
+    "98a79b85",
+    "049be9c5",
+    "f97b024b",
+    "3dc87f58",
+    "dd67c91a",
+]
 
 
 @pytest.fixture(autouse=True, params=RELEASES)
