@@ -57,9 +57,13 @@ def _answers_stored_question(
     reader: StateReader, context: DecisionContext, acceptance: Acceptance, command: Command
 ) -> bool:
     """Tell whether a command replies to a stored question to which the accepted command can have replied, too."""
-    questions = {part.question for part in command.parts if isinstance(part, message.NewMessage) and part.question}
-    located = filter(None, (message.find_visible_message(reader, context, question) for question in questions))
-    return any(name == acceptance.facts[0].stream and facts[0].ordinal < acceptance.ordinal for name, facts in located)
+    group = acceptance.facts[0].stream
+    replies = [part for part in command.parts if isinstance(part, message.NewMessage)]
+    for name in {reply.question or reply.reply_to for reply in replies}:
+        question = message.find_question(reader, context, group, name, 0)
+        if question and reader.list_facts(group, message.entry(question), 1)[0].ordinal < acceptance.ordinal:
+            return True
+    return False
 
 
 def _is_stored(reader: StateReader, context: DecisionContext, command: Command, fact: Answered, ordinal: int) -> bool:
@@ -72,6 +76,7 @@ def _is_stored(reader: StateReader, context: DecisionContext, command: Command, 
         case GroupState(owner=owner):
             return not ranges.is_erased(reader, owner, ordinal)
         case MemoryState(last_edit=last_edit):
+            # A later change of the pin alone overwrites only a write that has set the pin.
             sets_pin = any(getattr(part, "pinned", None) for part in command.parts) or last_edit < fact.version
             is_unchanged = _is_last_of_stream(reader, fact) if sets_pin else last_edit == fact.version
             return is_unchanged and memory.current(reader, fact.stream, context.now) is not None

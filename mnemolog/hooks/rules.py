@@ -10,7 +10,7 @@ import re
 from itertools import takewhile
 from typing import Any, NamedTuple
 
-from mnemolog.hooks.caller import Caller
+from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.seals import make_seal
 
 GENERAL_AGENT = "assistant"
@@ -57,11 +57,16 @@ class Rules:
             if (rule := rules.get(_fold(text))) is None:
                 rule = {"text": text, "pinned": True, "metadata": self._add_seal({}, text)}
                 rule |= {"user": self._user, "agent": self._agent, "conversation": conversation}
-                rule = self._caller.call_with_retry("memories.add", rule, f"{key}-{number}")
+                try:
+                    rule = self._caller.call_with_retry("memories.add", rule, f"{key}-{number}")
+                except Refused as error:
+                    if error.reason not in {"not-found", "key-reused"}:
+                        raise
+                    continue  # An interrupted hook has pinned it, and it was erased or changed since.
             elif (metadata := self._add_seal(rule["metadata"], rule["text"])) != rule["metadata"]:
                 rule = self._caller.call_with_retry("memories.update", {"id": rule["id"], "metadata": metadata})
             rules[_fold(text)] = rule
-        return [rules[text] for text in dict.fromkeys(map(_fold, texts))]
+        return [rules[text] for text in dict.fromkeys(map(_fold, texts)) if text in rules]
 
     def drop(self, words: str) -> DropResult:
         """Retire the project's rule that matches these words, if exactly one does. Otherwise, explain why not."""

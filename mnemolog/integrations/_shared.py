@@ -9,7 +9,7 @@ import os
 import re
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -107,6 +107,19 @@ def fit_text(text: str, original: object) -> str:
 def is_id(key: str) -> bool:
     """Return whether a key has the form of a memory's id."""
     return _ID.fullmatch(key) is not None
+
+
+@contextmanager
+def suppress_spent_key() -> Iterator[None]:
+    """Ignore the rejection of a write whose idempotency key is spent.
+
+    An adapter derives its keys from the framework's ids, so the write was stored before, and may be erased by now.
+    """
+    try:
+        yield
+    except Invalid as error:
+        if "Idempotency-Key" not in str(error):
+            raise
 
 
 async def find_by_key(memory: AsyncMemory, user: str, agent: str, key: str) -> Entry | None:

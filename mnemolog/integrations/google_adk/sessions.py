@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
 from google.adk.events import Event
 
-from mnemolog.client import AsyncMemory, Conflict, Invalid, NotFound, turns
-from mnemolog.integrations._shared import find_by_key, make_ref, map_concurrently, split_batches
+from mnemolog.client import AsyncMemory, Conflict, NotFound, turns
+from mnemolog.integrations._shared import find_by_key, make_ref, map_concurrently, split_batches, suppress_spent_key
 from mnemolog.integrations.google_adk.events import describe_event, extract_text, has_words
 from mnemolog.integrations.google_adk.searches import SearchLog
 
@@ -102,7 +103,7 @@ class SessionWriter:
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
         fields = {"author": event.author, "role": event.content.role if event.content else None}
-        try:
+        with suppress(Conflict, NotFound), suppress_spent_key():  # It exists already, or has been deleted.
             await self._memory.add(
                 extract_text(event.content),
                 user=self._user,
@@ -113,11 +114,6 @@ class SessionWriter:
                 created=datetime.fromtimestamp(event.timestamp, UTC).isoformat(),
                 idempotency_key=str(idempotency_key),
             )
-        except (Conflict, NotFound):
-            return  # it exists already, or has been deleted
-        except Invalid as error:
-            if "Idempotency-Key" not in str(error):  # else it was added before, with other metadata
-                raise
 
 
 def _make_stub(event: Event) -> dict[str, Any]:

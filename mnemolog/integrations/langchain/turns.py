@@ -22,7 +22,7 @@ from mnemolog.client.requests import MOST_AT_ONCE, PAGE
 from mnemolog.domain.refs import REF
 from mnemolog.integrations._look_ups import run_look_ups
 from mnemolog.integrations._recall import ContextOptions, select_recent_texts
-from mnemolog.integrations._shared import make_ref, repair_text, split_batches
+from mnemolog.integrations._shared import make_ref, repair_text, split_batches, suppress_spent_key
 from mnemolog.integrations.langchain import history
 from mnemolog.integrations.langchain.prompts import Prompt, find_question, is_question, is_spoken
 from mnemolog.integrations.langchain.runs import Run
@@ -232,7 +232,7 @@ class TurnWriter:
         stored_id = self._stored_ids.get(message_id)
 
         added: Sequence[Message] = ()
-        with suppress(NotFound):  # The run is a retry, and its question has been erased.
+        with suppress(NotFound), suppress_spent_key():  # The run is a retry, and its question has been erased.
             stored = await self._memory.get_message(stored_id) if stored_id else None
             if stored and stored.text.split() == question["text"].split():
                 added = [stored]
@@ -254,7 +254,8 @@ class TurnWriter:
         given = {"given": self.turn["given"]}
         replies = [reply | given if reply["role"] == "assistant" else reply for reply in replies]
         all_texts = {**texts, **self.run.history_texts}
-        with suppress(NotFound):  # The question was erased meanwhile, and its replies must not bring it back.
+        # If the question was erased meanwhile, its replies must not bring it back.
+        with suppress(NotFound), suppress_spent_key():
             for batch in split_batches(replies, MOST_AT_ONCE):
                 key = self._make_key(batch)
                 await self._memory.send(
