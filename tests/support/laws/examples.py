@@ -29,6 +29,14 @@ EXAMPLES = {
     "what is private stays private": "a=said; b=confided; c=messages expire",
     "a filter sees the sources of a memory": "a=marked",
     "a late retry brings no expired rule back": "a=shared; b=memories expire; c=retry@a",
+    # Passing time
+    "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=days pass; d=reuse key",
+    "nor does it after a sweep": "a=said; b=forget neighbour; c=month passes with policy; d=reuse key",
+    "an aged message withdraws no reply": "a=said; b=begin reply; c=month passes with policy; d=publish reply",
+    "an aged memory withdraws no reply": "a=written; b=begin reply; c=memories expire; d=publish reply",
+    "an erasure before a sweep still withdraws it": (
+        "a=written; b=said; c=begin reply; d=delete memory@a; e=month passes with policy; f=publish reply"
+    ),
     # Tools
     "a late retry pays nothing": "a=paid by run; b=regenerate@a; c=retry@a",
     "a call waits through round trips": "a=waiting; b=said; c=undo and reverse@a; d=move; e=approve@a",

@@ -25,6 +25,7 @@ class Store(ExitStack):
 
     memory: Memory
     model = "hashing"
+    days_ahead = 0
 
     def __init__(self) -> None:
         super().__init__()
@@ -46,7 +47,6 @@ class FolderStore(Store):
         self._options = {"model": model, "extract_url": learner_url, "extract_model": "small", "settings": SETTINGS}
         self._folder = self.files / "data"
         self._backup = self.files / "backup.tar"
-        self._days_ahead = 0
 
         self.enter_context(mock.patch.dict("os.environ", MNEMOLOG_MODEL=model))
         self.enter_context(mock.patch.object(clock, "_clock", SimpleNamespace(now=self._read_clock)))
@@ -58,12 +58,15 @@ class FolderStore(Store):
             code = main([*map(str, arguments), "--data", str(self._folder)])
         assert code == 0, output.getvalue()
 
+    def pass_days(self, days: int) -> None:
+        self._close()
+        self.days_ahead += days
+        self._open()
+
     def pass_month(self) -> None:
         """Let the grace period end. Timers fire in the background and in order, so wait for one that is set last."""
         self.memory.retire(self.memory.add("The last timer.", user="timer").id)
-        self._close()
-        self._days_ahead += 31
-        self._open()
+        self.pass_days(31)
         until(lambda: self.memory.count(user="timer", retired=True), accept=is_empty)
 
     def sweep(self, **policy) -> None:
@@ -93,7 +96,7 @@ class FolderStore(Store):
         self._open()
 
     def _read_clock(self) -> int:
-        return time.time_ns() // 1_000 + self._days_ahead * DAY
+        return time.time_ns() // 1_000 + self.days_ahead * DAY
 
     def _open(self) -> None:
         self.memory = Memory(self._folder, **self._options)

@@ -54,6 +54,12 @@ class Story:
         """The label of the last backup, and the user's name at that time."""
         self.thread = []
         """The history that LangChain keeps for itself."""
+        self.spent_keys: dict[str, int] = {}
+        """The keys of forgotten neighbours, each with the day on which it was used."""
+        self.given = []
+        """The context of a reply that is not published yet."""
+        self.expired_ids: set[str] = set()
+        """Those of its sources that have aged out."""
 
         # The engine keeps these up to date.
         self.label = ""
@@ -87,6 +93,10 @@ class Story:
     def export_records(self) -> list[dict]:
         export = self.me.export()
         return export["memories"] + export["messages"]
+
+    def list_missing_sources(self) -> set[str]:
+        ids = {item.id for item in self.given}
+        return ids and ids - {record["id"] for record in self.export_records()}
 
     def list_things(self, chat: str | None, *, since: str = "") -> list[Thing]:
         return [thing for thing in self.things if chat and thing.chat == chat and thing.label >= since]

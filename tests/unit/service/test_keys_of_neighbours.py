@@ -1,25 +1,18 @@
 """Two users who share a slot may use the same idempotency keys."""
 
-import itertools
-
 import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Invalid, NotFound
-from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import Rules
 from tests.support.given import given
+from tests.support.neighbours import find_neighbour
 from tests.support.sample_commands import add_memory, add_message, delete_conversation, update_memory
 from tests.support.turns import call_tool
 
 pytestmark = pytest.mark.unit
-
-
-def find_neighbour(tenant, agent):
-    names = (f"user {number}" for number in itertools.count())
-    return next(name for name in names if slot_of(tenant, agent, name) == slot_of(tenant, agent, "ann"))
 
 
 @pytest.fixture

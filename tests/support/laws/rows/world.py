@@ -8,6 +8,11 @@ _WRITES = {"edit", "correct", "end wish", "reword", "unpin"}
 """The rows that take something away by a mere write, which no list of erasures has."""
 
 
+def days_pass(story):
+    yield partial(story.store.pass_days, 3)
+    story.end_retries()
+
+
 def month_passes(story):
     yield story.store.pass_month
     story.expect.may_change([thing for thing in story.things if thing.fact not in story.shown["list"]], View.STORE)
@@ -15,7 +20,16 @@ def month_passes(story):
 
 
 def messages_expire(story):
-    yield partial(story.store.sweep, message_days=0)
+    yield from _expire_messages(story, days=0)
+
+
+def month_passes_with_policy(story):
+    yield from month_passes(story)
+    yield from _expire_messages(story, days=30)
+
+
+def _expire_messages(story, days):
+    yield from _sweep(story, message_days=days)
     if story.expect.is_held:
         return
 
@@ -26,7 +40,7 @@ def messages_expire(story):
 
 
 def memories_expire(story):
-    yield partial(story.store.sweep, memory_days=0)
+    yield from _sweep(story, memory_days=0)
     expired = [thing for thing in story.things if thing.is_shared or not story.expect.is_held]
     story.expect.may_change(expired, View.RECALL | View.STORE)
     for thing in expired:
@@ -34,6 +48,12 @@ def memories_expire(story):
         is_free_rule = thing.is_shared and not story.expect.is_held
         if thing.fact in story.shown["small talk" if is_free_rule else "list"]:
             story.expect.gone(thing.fact, View.MEMORIES)
+
+
+def _sweep(story, **policy):
+    missing_before = story.list_missing_sources()
+    yield partial(story.store.sweep, **policy)
+    story.expired_ids |= story.list_missing_sources() - missing_before
 
 
 @under(Law.COPY)
@@ -50,6 +70,7 @@ def back_up(story):
 def restore_backup(story):
     """Lose the writes since the backup. What was erased, undone, retired or forgotten since then stays away."""
     yield story.store.restore
+    story.given = []  # Its sources may be lost.
     if story.backup is None:  # The store has made one just now.
         return
 
