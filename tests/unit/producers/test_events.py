@@ -2,12 +2,16 @@
 
 import json
 from datetime import date, datetime
+from enum import Enum, IntEnum
 from pathlib import Path
+from types import MappingProxyType
+from uuid import UUID
 
+import numpy as np
 import pydantic
 import pytest
 
-from mnemolog import MemoryEvent, Publisher, TurnEvent
+from mnemolog import Memory, MemoryEvent, Publisher, SessionEvent, TurnEvent
 from mnemolog.producers import Invalid
 from tests.support.publishing import FakeTransport
 
@@ -21,10 +25,10 @@ TURN = {"user": "ann", "conversation": "shop", "messages": [{"role": "user", "te
 EVENTS = [(MemoryEvent, "memories.add.v1", MEMORY | {"created": NOON}), (TurnEvent, "conversations.add.v1", TURN)]
 
 
-def prepare(*arguments):
+def prepare(*arguments, **options):
     """Return what `publish` hands to its transport."""
     transport = FakeTransport()
-    Publisher(transport).publish(*arguments)
+    Publisher(transport).publish(*arguments, **options)
     return transport.commands[0]
 
 
@@ -100,3 +104,48 @@ def test_a_number_in_the_metadata_is_never_taken_for_a_time():
 def test_guarantee_10_a_wrong_event_raises_invalid(arguments, message):
     with pytest.raises(Invalid, match=message):
         prepare(*arguments)
+
+
+NAMES = [UUID(int=7), 0, np.int64(8), IntEnum("Number", {"NINE": 9}).NINE, Enum("Team", {"A": "a"}, type=str).A]
+
+
+def test_events_store_names_and_values_as_memory_does():
+    traced_message = {"type": "ai", "content": "Hi", "additional_kwargs": {}, "id": "run-1"}
+    values = {"at": NOON, "local": NOON.replace(tzinfo=None), 7: (NOON.date(), {NAMES[-1]: NAMES[0]})}
+    own = MappingProxyType(values | {"trace": traced_message})
+
+    with Memory(":memory:", model="hashing") as memory, memory.publisher() as publisher:
+        expected = memory.add("Tea.", user="ann", metadata=own).metadata
+        for name in NAMES:
+            owner = {"user": name, "agent": name}
+            question = {"role": "user", "text": "Hi", "metadata": values}
+            receipts = [
+                publisher.publish(MemoryEvent(**owner, key=name, conversation=name, text="Tea.", metadata=own)),
+                publisher.publish(SessionEvent(**owner, session=name, type=NAMES[-1], body=own)),
+                publisher.publish(TurnEvent(**owner, conversation=name, messages=[question]), key=name),
+                publisher.publish(TurnEvent(**owner, conversation=name, messages=[REPLY], question=name)),
+            ]
+            publisher.outcomes(receipts)
+
+            (entry,) = memory.list(**owner, key=name)
+            (event,) = memory.session(name, user=name).events()
+            message, _reply = memory.conversation(name, **owner).messages()
+            assert entry.metadata == event.body == message.metadata | {"trace": traced_message} == expected
+
+
+@pytest.mark.parametrize(("key", "text"), [(None, ""), (0, "0"), (NAMES[0], str(NAMES[0])), (NAMES[-1], "a")])
+def test_an_idempotency_key_is_sent_as_text(key, text):
+    assert prepare(MemoryEvent(**MEMORY), key=key).key == text
+
+
+@pytest.mark.parametrize("wrong", [True, 1.5, b"k", ["k"]])
+def test_a_value_that_memory_rejects_is_no_name_or_key(wrong):
+    with pytest.raises(Invalid, match="key: must be"):
+        prepare(MemoryEvent(**MEMORY), key=wrong)
+    with pytest.raises(Invalid, match="user"):
+        prepare("memories.add.v1", MEMORY | {"user": wrong})
+
+
+def test_none_stands_for_a_default():
+    fields = {"user": "ann", "session": "shop", "type": "handoff"}
+    assert SessionEvent(**fields, agent=None, body=None) == SessionEvent(**fields)
