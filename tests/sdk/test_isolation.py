@@ -268,13 +268,14 @@ def _audits(stranger: Party, ids: dict[str, str], tenant: str) -> set[tuple[str,
         assert answers[0].text.replace('"a"', '"never"') == answers[1].text
     past = {"agentID": "a", "invokerID": "i", "query": "treasure", "asOf": "2100-01-01T00:00:00Z", "threshold": 0.0}
     assert "oak" not in stranger.v1.post("/audit/search", past).text
+    assert "oak" not in stranger.v1.get("/audit/replay?user=i").text
     usage = stranger.v1.get("/audit/usage?limit=10000")
     tenants = {record["tenant"] for record in usage.json()["records"]}
     assert len(tenants) <= 1
     if tenants != {tenant}:  # whoever audits the tenant of the space itself may know what was read of it
         assert ids["session"] not in usage.text
         assert ids["space"] not in usage.text
-    return {("GET", "/audit/history"), ("GET", "/audit/state"), ("POST", "/audit/search"), ("GET", "/audit/usage")}
+    return {("POST", "/audit/search"), *(("GET", f"/audit/{name}") for name in ("history", "state", "replay", "usage"))}
 
 
 def _oversees(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:

@@ -45,11 +45,12 @@ def print_transcript(rows: Sequence[Json], erased: Sequence[Json], as_of: int) -
 
 
 def _list_lines(rows: Sequence[Json], as_of: int) -> Iterator[_Line]:
-    """Yield the lines of all entries, in the order of storing."""
-    session_names = {row["id"]: row.get("deduplication_key") for row in rows if row["kind"] == "session"}
+    """Yield the lines of all entries, oldest first."""
+    session_names = {row["id"]: row["deduplication_key"] for row in rows if row.get("named")}
     has_several_agents = len({row["agent"] for row in rows if row["kind"] in {"memory", "message"}}) > 1
 
-    for row in rows:
+    entries = [row for row in rows if row["kind"] in {"memory", "message", "event"}]
+    for row in sorted(entries, key=_find_own_time):
         if row["kind"] == "memory":
             yield from _lay_out(row, _name_memory(row, as_of), [(row["agent"], row["content"])])
         elif row["kind"] == "message" and not is_note(row):
@@ -59,8 +60,8 @@ def _list_lines(rows: Sequence[Json], as_of: int) -> Iterator[_Line]:
             yield from _lay_out_event(row, session_names)
 
 
-def _lay_out_event(row: Json, session_names: Mapping[str, str | None]) -> Iterator[_Line]:
-    session = session_names.get(row["session"]) or row["session"]
+def _lay_out_event(row: Json, session_names: Mapping[str, str]) -> Iterator[_Line]:
+    session = session_names.get(row["session"], row["session"])
     emitter = row["emitter"].get("id") or row["emitter"]["type"]
     body = canonical_json.text(row["body"]) if row["body"] else ""
     return _lay_out(row, f"session {session}", [(emitter, f"{row['type']} {body}")])
@@ -74,17 +75,22 @@ def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> It
         for number, line in enumerate(text.splitlines() or [""])
     ]
 
-    backfilled = row.get("said", row.get("known"))
-    time = row["created"] if backfilled is None else to_text(backfilled)
+    time = _find_own_time(row)
     yield lines[0]._replace(time=_format_time(time), place=place)
     yield from lines[1:]
 
-    if backfilled is not None:
-        yield _Line(_format_time(row["created"]), "  (stored)")
+    if time != row["created"]:  # An update of an event also sets its `created`.
+        yield _Line(_format_time(row["created"]), "  (last stored)" if row["kind"] == "event" else "  (stored)")
     if row.get("updated", row["created"]) != row["created"]:
         yield _Line(_format_time(row["updated"]), "  (last changed)")
     if row.get("withdrawn"):
         yield _Line(place="  (withdrawn)")
+
+
+def _find_own_time(row: Json) -> str:
+    """Return when an entry was said, became known or occurred. For a backfill, that is before it was stored."""
+    backfilled = row.get("said", row.get("known"))
+    return str(row.get("occurred", row["created"])) if backfilled is None else to_text(backfilled)
 
 
 def _name_memory(row: Json, as_of: int) -> str:

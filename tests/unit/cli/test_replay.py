@@ -34,6 +34,7 @@ def data(tmp_path_factory):
         chat.add_many([{"role": "user", "content": "Book a van.", "created": THEN}])
         chat.add_many([{"role": "assistant", "tool_calls": [call]}, {"role": "user", "content": FORGERY}])
         chat.rename("Moving")
+        memory.session("van", user="ida", agent="shop").add("van.booked", {"to": "Tromsø"}, created=THEN)
         memory.add_many([{"text": f"Rows {number} km."} for number in range(20)], user="dan")
     return path
 
@@ -70,9 +71,11 @@ def test_a_terminal_gets_time_place_speaker_and_text(read):
         "Time (UTC) Where Speaker Text",
         "2024-03-15 12:00:00 memory home assistant Lives in Oslo.",
         "NOW (stored)",
-        "NOW retired memory assistant Owns a car.",
         "2024-03-15 12:00:00 conversation move user Book a van.",
         "NOW (stored)",
+        '2024-03-15 12:00:00 session van shop van.booked {"to":"Tromsø"}',
+        "NOW (last stored)",
+        "NOW retired memory assistant Owns a car.",
         'NOW conversation move tool call book({"van":1})',
         "NOW conversation move user [bold]Hi[/bold]\N{REPLACEMENT CHARACTER}[2J",
         " 2020-01-01 00:00:00 conversation move assistant Approved.",

@@ -19,7 +19,9 @@ from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.people import StorePeople
+from mnemolog.projections.person_records import RecordFinder
 from mnemolog.projections.projector import project
+from mnemolog.service.audit.replay import Replay, find_user_slots
 from tests.support import sample_commands as commands
 from tests.support.audit.routes import audits_of, got, served
 from tests.support.pipeline import Pipeline
@@ -63,6 +65,18 @@ def replay(line, user="ann", as_of=LATER):
     return asyncio.run(audits_of(line).state(AuditQuestion("acme", invoker=user), as_of))
 
 
+def replay_by_views(line, user="ann", as_of=LATER):
+    """Return what `Memory.replay` would."""
+    line.project()
+    slots = asyncio.run(find_user_slots(RecordFinder(line.store, line.partitions), "acme", user))
+    state = asyncio.run(audits_of(line).replay("acme", user, Moment.parse(as_of), slots))
+    return Replay.from_state(state, user, 0)
+
+
+def find_content(state):
+    return find_words([row for row in state["rows"] if row["kind"] in {"memory", "message", "event"}])
+
+
 def show(line, user="ann"):
     return asyncio.run(audits_of(line).history(AuditQuestion("acme", invoker=user)))
 
@@ -88,6 +102,7 @@ def test_each_audit_has_the_texts_of_the_users_own_copy(user, count, tmp_path, m
 
     assert len(expected) == count
     assert replay(shop, user) == without_views
+    assert find_words(replay_by_views(shop, user)) == find_content(without_views)
     for answer in (without_views, show(shop, user), export(shop, tmp_path, user)):
         assert find_words(answer) == expected
 
@@ -108,6 +123,9 @@ def test_a_replay_is_the_copy_of_that_time():
         copies[to_text(shop.now + 500)] = read_own_copy(shop)
 
     assert {time: find_words(replay(shop, as_of=time)) for time in copies} == copies
+    for time in copies:
+        assert find_words(replay_by_views(shop, as_of=time)) == find_content(replay(shop, as_of=time))
+
     entries = show(shop)["entries"]
     assert "taken" not in find_words(entries)
     assert entries == sorted(entries, key=lambda entry: entry["time"])
@@ -129,6 +147,19 @@ def test_guarantee_7_an_audit_of_a_user_shows_nothing_that_is_being_erased(erase
     shop.say(erase(shop))
     for answer in (replay(shop, as_of=before), show(shop), export(shop, tmp_path)):
         assert find_words(answer) == expected
+    assert not find_words(replay_by_views(shop, as_of=before)) & gone
+
+
+def test_only_the_scan_finds_a_users_last_event_after_it_got_another_emitter():
+    shop = Shop()
+    shop.say(append_events(shop.space, shop.foreign, event("w-visit", kind="human", by="cy")))
+    before = to_text(shop.now + 500)
+    assert find_words(replay_by_views(shop, "cy", before)) == {"visit"}
+
+    to_bob = commands.change(4, "w-taken", emitter={"type": "user", "id": "bob"})
+    shop.say(commands.update_events(shop.space, shop.foreign, to_bob))
+    assert find_words(replay(shop, "cy", before)) == {"visit"}
+    assert not replay_by_views(shop, "cy", before).events
 
 
 def test_guarantee_7_an_erasure_between_the_readings_hides_its_data():
