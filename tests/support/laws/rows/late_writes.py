@@ -13,7 +13,7 @@ def forget_neighbour(story):
     key = f"{story.agent} {story.label}"
     messages = [{"role": "user", "text": "Hello!"}]
     _publish(story, TurnEvent(user=neighbour, agent=story.agent, conversation="home", messages=messages), key)
-    story.memory.forget(user=neighbour, agent=story.agent)
+    story.memory.forget(user=neighbour)
     story.spent_keys[key] = story.store.days_ahead
 
 
