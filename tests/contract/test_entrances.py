@@ -1,0 +1,204 @@
+"""Every entrance takes and rejects the same events, also as the official SDKs of CloudEvents write them."""
+
+import asyncio
+import base64
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from urllib.parse import quote
+from uuid import uuid4
+
+import httpx
+import pytest
+
+from mnemolog import AsyncMemory, Memory, MemoryEvent, SessionEvent, TurnEvent
+from tests.support.entrances import SOURCE, Batch, File, Http, Inbox, Message, encode_structured
+from tests.support.redis_servers import RedisServer
+from tests.support.served_folder import serve_folder
+from tests.support.system.stack import Stack
+
+pytestmark = pytest.mark.contract
+needs_sdks = pytest.mark.skipif("TEST_CLOUDEVENTS" not in os.environ, reason="TEST_CLOUDEVENTS names no folder")
+with_headers = pytest.mark.parametrize("entrance", ["http", "kafka"], indirect=True)
+ENTRANCES = {"http": Http, "batch": Batch, "file": File, "kafka": Inbox}
+PROGRAMS = Path(__file__).parents[1] / "support" / "cloudevents_sdks"
+SDKS = {
+    "javascript": ["node", PROGRAMS / "encode.cjs"],
+    "python": [sys.executable, PROGRAMS / "encode.py", "core"],
+    "python v1": [sys.executable, PROGRAMS / "encode.py", "v1"],
+}
+TEXT = "Größe 42, 100%41"
+EACH_ONCE = [[TEXT]] * 3
+LONG_AGO = "2024-03-01T10:00:00Z"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with (
+        serve_folder(tmp_path_factory.mktemp("served"), write_wait=55) as url,
+        httpx.Client(base_url=url, timeout=60, trust_env=False) as http,
+        Memory(url, token="any") as memory,
+    ):
+        yield SimpleNamespace(url=url, http=http, memory=memory, tenant="local")
+
+
+@pytest.fixture(scope="module")
+def deployment(kafka, tmp_path_factory):
+    redis = RedisServer()
+    with Stack(kafka.topics(1), redis.url, tmp_path_factory.mktemp("deployment"), write_wait=55) as stack:
+        stack.callback(redis.remove)
+        worker = stack.start("worker", "all")
+        gateway = stack.start("serve").wait_ready()
+        worker.wait_ready()
+        token = json.loads(stack.run("tokens", "create", "--tenant", "acme", "--json"))["token"]
+        with Memory(str(gateway.http.base_url), token=token) as memory:
+            yield SimpleNamespace(cluster=stack.cluster, log=worker.log, memory=memory, tenant="acme")
+
+
+@pytest.fixture(params=ENTRANCES)
+def entrance(request, capsys):  # `capsys` must capture before a command runs.
+    site = request.getfixturevalue("deployment" if request.param == "kafka" else "server")
+    return ENTRANCES[request.param](site, request)
+
+
+@pytest.fixture
+def user():
+    return str(uuid4())
+
+
+def make_events(site, user, **dated):
+    """Return an event of each plain type."""
+    data_by_type = {
+        "memories.add.v1": {"text": TEXT, **dated},
+        "conversations.add.v1": {"conversation": "shop", "messages": [{"role": "user", "content": TEXT, **dated}]},
+        "events.add.v1": {"session": "shop", "type": "order.shipped", "body": {"note": TEXT}, **dated},
+    }
+    sender = {"specversion": "1.0", "tenant": site.tenant, "source": SOURCE}
+    return [
+        sender | {"id": f"{user}/é {event_type}", "type": event_type, "data": {"user": user, **data}}
+        for event_type, data in data_by_type.items()
+    ]
+
+
+def read_texts(memory, user):
+    return [
+        [entry.text for entry in memory.list(user=user)],
+        [message.text for message in memory.conversation("shop", user=user).messages()],
+        [event.body["note"] for event in memory.session("shop", user=user).events()],
+    ]
+
+
+def check_same_events(entrance, user, messages):
+    """Check that the messages are stored, and that the events in their plain form then count as retries."""
+    for sent in (messages, [*map(encode_structured, make_events(entrance.site, user))]):
+        remarks = entrance.send(sent)
+        assert read_texts(entrance.site.memory, user) == EACH_ONCE, remarks
+
+
+def use_base64(event, charset="utf-8"):
+    encoded = base64.b64encode(json.dumps(event.pop("data"), ensure_ascii=False).encode(charset)).decode()
+    return event | {"data_base64": encoded, "datacontenttype": f"application/json; charset={charset}"}
+
+
+FORMS = {
+    "base64": use_base64,
+    "base64 of Latin-1": lambda event: use_base64(event, "iso-8859-1") | {"data": None},
+    "nulls": lambda event: event | dict.fromkeys(["datacontenttype", "subject", "time", "data_base64"]),
+    "other attributes": lambda event: event | {"time": "yesterday", "partitionkey": "7", "retries": 2},
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_every_structured_form_is_the_same_event(entrance, user, form):
+    events = map(FORMS[form], make_events(entrance.site, user))
+    check_same_events(entrance, user, [*map(encode_structured, events)])
+
+
+@with_headers
+@pytest.mark.parametrize("charset", ["", "iso-8859-1", "utf-16"])
+def test_binary_mode_is_the_same_event(entrance, user, charset):
+    messages = []
+    for event in make_events(entrance.site, user):
+        body = json.dumps(event.pop("data"), ensure_ascii=False).encode(charset or "utf-8")
+        headers = {"content-type": f"application/json; charset={charset}"} if charset else {}
+        for name, text in event.items():
+            headers |= {f"Ce-{name}": f'"{quote(text)}"'} if entrance.binding == "http" else {f"ce_{name}": text}
+        messages.append(Message(headers, body))
+    check_same_events(entrance, user, messages)
+
+
+def run_sdk(sdk, events, *arguments):
+    folder = os.environ["TEST_CLOUDEVENTS"]
+    variables = {"PATH": os.environ["PATH"], "NODE_PATH": f"{folder}/node_modules", "PYTHONPATH": f"{folder}/python"}
+    return json.loads(
+        subprocess.check_output([*SDKS[sdk], *arguments], input=json.dumps(events).encode(), env=variables)
+    )
+
+
+@needs_sdks
+@pytest.mark.parametrize("sdk", SDKS)
+@pytest.mark.parametrize(
+    ("entrance", "mode"),
+    [
+        ("http", "binary"),
+        ("kafka", "binary"),
+        *((name, mode) for name in ENTRANCES for mode in ("structured", "bytes")),
+    ],
+    indirect=["entrance"],
+)
+def test_an_sdks_event_is_the_same_event(entrance, user, sdk, mode):
+    encoded = run_sdk(sdk, make_events(entrance.site, user), entrance.binding, mode)
+    check_same_events(entrance, user, [Message(headers, body.encode()) for headers, body in encoded])
+
+
+@needs_sdks
+def test_the_javascript_sdks_emitter_works_with_its_defaults(server, user):
+    events = [{name: event[name] for name in ("type", "source", "data")} for event in make_events(server, user)]
+    responses = run_sdk("javascript", events, f"{server.url}/commands")
+    assert read_texts(server.memory, user) == EACH_ONCE, responses
+
+
+@pytest.mark.parametrize("where", ["folder", "server"])
+def test_both_publishers_send_the_same_events(server, user, tmp_path, where):
+    place = {"where": server.url, "token": "any"} if where == "server" else {"where": tmp_path, "model": "hashing"}
+    events = make_events(server, user)
+
+    async def publish_dicts():
+        async with AsyncMemory(**place) as memory, memory.publisher() as publisher:
+            receipts = [await publisher.publish(event["type"], event["data"], key=event["id"]) for event in events]
+            return await publisher.outcomes(receipts)
+
+    with Memory(**place) as memory, memory.publisher() as publisher:
+        for model, event in zip((MemoryEvent, TurnEvent, SessionEvent), events, strict=True):
+            publisher.outcome(publisher.publish(model(**event["data"]), key=event["id"]))
+        assert all(outcome.result.repeated for outcome in asyncio.run(publish_dicts()))
+        assert read_texts(memory, user) == EACH_ONCE
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ({"type": "order.shipped"}, "type: names no command"),
+        ({"data": None}, "data: Field required"),
+        ({"data": None, "data_base64": "é"}, "data_base64: must be a JSON object in Base64"),
+        ({"datacontenttype": "text/xml"}, "must be application/json"),
+    ],
+    ids=["type", "no data", "base64", "content type"],
+)
+def test_a_wrong_event_gets_the_same_error(entrance, user, change, error):
+    assert error in entrance.send([encode_structured(event | change) for event in make_events(entrance.site, user)])
+    assert read_texts(entrance.site.memory, user) == [[], [], []]
+
+
+@pytest.mark.parametrize("entrance", ["http", "file", "kafka"], indirect=True)
+def test_an_old_time_without_created_gets_one_warning(entrance):
+    for dated, warnings in (({"created": LONG_AGO}, 0), ({}, 1)):
+        user = str(uuid4())
+        events = [event | {"time": LONG_AGO} for event in make_events(entrance.site, user, **dated)]
+        assert entrance.send([*map(encode_structured, events)]).count("`time` is over an hour old") == warnings
+
+        assert read_texts(entrance.site.memory, user) == EACH_ONCE
+        assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
