@@ -51,6 +51,6 @@ def publish_reply(story):
     story.given = []
 
 
-def _publish(story, event, key=None):
+def _publish(story, event, key=""):
     with story.memory.publisher() as publisher:
         return publisher.outcome(publisher.publish(event, key=key)).result
