@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 
 from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
 from mnemolog.domain.values.view_ops import Append
 
 
@@ -33,7 +33,7 @@ def of_tenant(tenant: str) -> str:
 
 
 def of_writer(tenant: str, actor: str) -> str:
-    """Return the name of the list of an actor's facts about memories and messages."""
+    """Return the name of the list of an actor's facts about users' data."""
     return f"writer/{tenant}/{actor}"
 
 
@@ -67,7 +67,7 @@ def _name_lists(record: FactRecord) -> Iterator[str]:
     slot = int(record.headers["slot"])
     kind = kind_of(stream)
     yield of_slot(slot)
-    if kind in {"memory", "group"}:
+    if kind not in SINGLETONS:
         yield of_writer(tenant, record.headers["actor"])
     if kind == "owner" or (kind == "space" and ".erased." in record.headers["ce_type"]):
         yield of_parents(tenant, slot)
