@@ -20,6 +20,7 @@ export function describeSweep(sweep) {
   const takes = [
     [sweep.memories, "memory", "memories"],
     [sweep.messages, "message"],
+    [sweep.events, "event"],
   ]
     .filter(([n]) => n)
     .map((one) => plural(...one))
