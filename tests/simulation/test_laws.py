@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.simulation, pytest.mark.timeout(900)]
 
 PUBLIC_CALLS = [
     (kind, name)
-    for kind in (client.Memory, client.Conversation, client.Turn)
+    for kind in (client.Memory, client.Conversation, client.Session, client.Turn)
     for name, _ in inspect.getmembers(kind, inspect.isfunction)
     if not name.startswith("_")
 ]
@@ -38,6 +38,7 @@ EXCUSED_CALLS = {
     "Memory": "answers conversations export get get_message history iterate origin people preview_retention receipt"
     " retention wait_indexed wait_visible",
     "Conversation": "context",
+    "Session": "",
     "Turn": "describe_tools mark_cache resume",
 }
 """The calls that need no row, because they store nothing."""

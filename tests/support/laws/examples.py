@@ -46,6 +46,12 @@ EXAMPLES = {
     "an erasure reaches a look-up": "a=written; b=look up@a; c=erase statement@a",
     "an erasure reaches a tool's hits": "a=written; b=search with tool@a; c=erase statement@a",
     "an erased call leaves a note": "a=paid; b=erase call@a",
+    # Events
+    "an event outlasts a move and months": "a=recorded; b=update event@a; c=move; d=month passes",
+    "a moved event expires like a message": "a=recorded; b=move; c=messages expire",
+    "a hold keeps an event": "a=recorded; b=hold; c=delete session@a; d=delete event@a; e=messages expire",
+    "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
+    "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
     # Holds
     "a published turn is learned and undone like any other": "a=published; b=learn; c=undo chat@a",
     "a hold puts off an erasure": "a=logged; b=hold; c=forget user; d=release; e=forget user",

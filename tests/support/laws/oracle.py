@@ -36,6 +36,7 @@ class View(Flag):
     PAST = auto()  # what is recalled at all, even as outdated
     PROMPT = auto()  # a chat's own history
     MESSAGES = auto()  # the search of messages
+    EVENTS = auto()  # the events of sessions, which no model gets
     STORE = auto()  # all that is kept, even if it is retired or withdrawn
     EVIDENCE = auto()  # the shared memories behind the user's answers
 
@@ -44,7 +45,7 @@ class View(Flag):
     CURRENT = MEMORIES | CONTEXT | PUBLIC
     RECALL = CURRENT | PAST
     MODELS = RECALL | PROMPT | MESSAGES
-    ALL = MODELS | STORE | EVIDENCE
+    ALL = MODELS | EVENTS | STORE | EVIDENCE
 
 
 Place = tuple[Word, View]

@@ -91,6 +91,10 @@ def _view_files(story):
     return files
 
 
+def _read_events(story):
+    return [story.me.session(session.name).events() for session in story.me.sessions()]
+
+
 def _read_evidence(story):
     """Return the shared memories that the user's answers were given. The export has only their ids."""
     answers = [record for record in story.export_records() if record.get("given")]
@@ -118,6 +122,7 @@ READERS = {
     "session": Reader(View.PROMPT, _read_session, after=["paid in session"]),
     "thread": Reader(View.PROMPT, lambda story: adapters.run_langchain(story, "Hello!"), after=["paid in langchain"]),
     "messages": Reader(View.MESSAGES, _search_messages),
+    "events": Reader(View.EVENTS, _read_events, after=["recorded"]),
     "export": Reader(View.STORE, Story.export_records),
     "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
 }

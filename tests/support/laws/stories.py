@@ -19,6 +19,7 @@ STATES = [
     "b=written",
     "b=noted in chat",
     "b=imported",
+    "b=recorded",
     "b=paid by run",
     "b=waiting",
     "b=paid in session",

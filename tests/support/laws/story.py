@@ -92,7 +92,7 @@ class Story:
 
     def export_records(self) -> list[dict]:
         export = self.me.export()
-        return export["memories"] + export["messages"]
+        return export["memories"] + export["messages"] + export["sessions"]
 
     def list_missing_sources(self) -> set[str]:
         ids = {item.id for item in self.given}

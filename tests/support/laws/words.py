@@ -49,7 +49,7 @@ def find_words(output: object, *, with_outdated: bool = False) -> set[Word]:
 
 @dataclass(eq=False)
 class Thing:
-    """What one step has stored: a memory, or a turn with all that is learned from it.
+    """What one step has stored: a memory, an event, or a turn with all that is learned from it.
 
     An *echo* is a turn whose answer repeats another thing, and in a *repetition* the user says it again. `retry` sends
     the thing's request again, for as long as its idempotency key counts.
@@ -57,7 +57,7 @@ class Thing:
 
     label: str
     topic: str
-    role: Literal["statement", "memory", "correction", "retraction", "echo", "repetition"] = "statement"
+    role: Literal["statement", "memory", "correction", "retraction", "echo", "repetition", "event"] = "statement"
     chat: str | None = None
     is_shared: bool = False
     retry: Callable[[], object] | None = None

@@ -60,6 +60,11 @@ TALKING_KINDS = (
     *("add_memory", "add_memory", "delete_memory", "delete_message", "erase_owner"),
 )
 """What one user and a slow agent do. Spread over all owners, a reply would hardly ever be late."""
+EVENT_KINDS = (
+    *("add_event",) * 5,
+    *("change", "change", "delete_event", "expire_event", "update_session", "delete_session", "gone"),
+)
+"""What agents do in named sessions."""
 
 
 @dataclass
@@ -82,6 +87,8 @@ class Clients:
     may_be_late: bool = False
     """Whether agents name their sources, and reply after undos. Other tests rely on what their seeds give without."""
     may_edit: bool = True
+    event_share: float = 0
+    """The share of `EVENT_KINDS` among the commands."""
     said: list[Said] = field(default_factory=list)
     ids: dict[str, list[tuple[str, str]]] = field(default_factory=lambda: defaultdict(list))
     spaces: dict[str, str] = field(default_factory=dict)
@@ -208,6 +215,8 @@ class Clients:
         kinds = ["learning"] if dice.random() < self.learning else KINDS
         if self.may_be_late and dice.random() < self.talking:
             kinds, tenant, owner = TALKING_KINDS, TENANTS[0], {"agent": "bot", "invoker": "bob"}
+        if self.event_share and dice.random() < self.event_share:
+            kinds = EVENT_KINDS
         kind = self.opening.pop(0) if self.opening else dice.choice(kinds)
         match kind:
             case "learning":
@@ -267,6 +276,13 @@ class Clients:
                 tenant, space, session, user = self._session()
                 events = [sample_commands.event(text) for _ in range(1 if kind == "append" else dice.randint(2, 5))]
                 return tenant, sample_commands.append_events(space, session, *events, user=user)
+            case "add_event":
+                data = {"user": dice.choice(["ann", "u1"]), "session": key or "k1", "type": "step", "body": {"n": text}}
+                return TENANTS[0], read_data("events.add.v1", data | {"expected": dice.choice([None, None, 0, 1, 2])})
+            case "expire_event":
+                tenant, session = self._pick("session")
+                cutoff = NOON + dice.randint(0, 400_000)
+                return tenant, sample_commands.expire("session", session, cutoff, sequence=dice.randint(0, 2))
             case "change":
                 tenant, space, session, user = self._session()
                 numbers = dice.sample(range(6), dice.randint(1, 3))

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 
 from mnemolog.domain.aggregates import strategy
 from mnemolog.domain.codec import Envelope, encode_command
+from mnemolog.domain.ports.retention import CATEGORIES, cutoff_of
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.retention_index import StoreRetentionIndex
-from mnemolog.workers.retention.sweeper import CATEGORIES, Retention, cutoff_of
+from mnemolog.workers.retention.sweeper import Retention
 
 if TYPE_CHECKING:
     from tests.support.simulation.world import World

@@ -6,7 +6,17 @@ of a story in turn.
 
 import inspect
 
-from tests.support.laws.rows import follow_ups, late_writes, memories, people, removals, round_trips, things, world
+from tests.support.laws.rows import (
+    events,
+    follow_ups,
+    late_writes,
+    memories,
+    people,
+    removals,
+    round_trips,
+    things,
+    world,
+)
 
 
 def _list_rows(*modules):
@@ -19,7 +29,7 @@ def _list_rows(*modules):
 
 
 THINGS = _list_rows(things)
-OPERATIONS = _list_rows(follow_ups, late_writes, memories, removals, people, round_trips)
+OPERATIONS = _list_rows(events, follow_ups, late_writes, memories, removals, people, round_trips)
 WORLD = _list_rows(world)
 ROWS = THINGS | OPERATIONS | WORLD
 MAKERS = {*THINGS, *_list_rows(follow_ups), "reword", "edit"}

@@ -8,7 +8,7 @@ from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool
 
 from mnemolog import TurnEvent
-from mnemolog.client import Waiting
+from mnemolog.client import NotFound, Waiting
 from mnemolog.client.importer import import_items, read_exports
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
@@ -252,3 +252,20 @@ def paid_in_langchain(story):
 
 def _pay(to: str):
     return "Paid."
+
+
+# ---- events ----------------------------------------------------------------------------------------------------------
+
+
+def recorded(story):
+    """Add an agent's own event."""
+    thing = story.add_thing("event")
+
+    def request():
+        with suppress(NotFound):  # The retry of an erased event says so.
+            session = story.me.session(thing.topic, agent=story.agent)
+            session.add("noted", {"text": thing.text}, idempotency_key=f"{story.user} {thing.label}")
+
+    story.create(thing, request)
+    story.expect.has(thing.fact, View.EVENTS | View.STORE)
+    story.expect.never(thing.fact, View.MODELS)

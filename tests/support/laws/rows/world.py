@@ -36,7 +36,7 @@ def _expire_messages(story, days):
     story.expect.may_change(story.things, ~View.MEMORIES)
     story.expect.may_hide_tools(story.things)
     for thing in story.things:
-        story.expect.gone(thing.reply, View.ALL)
+        story.expect.gone(thing.fact if thing.role == "event" else thing.reply, View.ALL)
 
 
 def memories_expire(story):

@@ -5,10 +5,12 @@ import secrets
 
 import pytest
 
+from mnemolog.domain.ports.queries import EventFilter
+from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.erasure.person import ErasablePeople
 from tests.support.gateway_fakes import Server, World, client_row
-from tests.support.sample_commands import add_memory
+from tests.support.sample_commands import add_event, add_memory
 from tests.support.town import Town
 
 pytestmark = pytest.mark.unit
@@ -63,3 +65,28 @@ def test_a_hold_on_other_data_does_not_keep_what_arrives():
     inbox.waiting = 0
     resume_and_count()
     assert not asyncio.run(people.views.list_holds_and_erasures())
+
+
+@pytest.mark.parametrize("opener", ["waiting", "newer"])
+def test_waiting_events_are_erased_and_newer_ones_stay_whichever_opens_the_session(opener):
+    town, world = Town(), World()
+    inbox = HeldUpInbox(town)
+    people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2, inbox)
+    world.clients_by_id = {"planner": [client_row()]}
+    server = Server(world, None, people=people, command_ends=town.command_ends)
+    assert not server.sap("DELETE", "/people/ida").json()["done"]
+
+    town.say(*(add_event(session, "ida") for session in ("order", "order", "clinic")))
+    newer = 0 if opener == "newer" else 1
+
+    async def select_forwarded(_ends, _partition, offsets):
+        return set(offsets) - {sorted(offsets)[newer]}
+
+    inbox.select_forwarded, inbox.waiting = select_forwarded, 0
+    town.project()
+    asyncio.run(people.resume(before=0))
+
+    queries = StoreQueries(town.store, 2)
+    (session,) = asyncio.run(queries.named_sessions("acme", "ida"))
+    (event,) = asyncio.run(queries.events("acme", session["id"], EventFilter())).items
+    assert (session["deduplication_key"], event["sequence"]) == ("order", newer)
