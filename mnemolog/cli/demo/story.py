@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -15,11 +16,12 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.server_process import run
-from mnemolog.producers import Publisher
+from mnemolog.producers import Publisher, SessionEvent
 
 USER = "ann"
 TIMEOUT_SECONDS = 120.0
 _CHAT = "shop"
+_SESSION = "order-7"
 _QUESTION = "Where does my order go?"
 _POLL_SECONDS = 0.1
 _Found = TypeVar("_Found")
@@ -37,6 +39,7 @@ class Story:
         self._crm = crm
         self._options = options
         self._chat = memory.conversation(_CHAT, user=USER)
+        self._order = memory.session(_SESSION, user=USER)
         self._numbers = count(1)
 
     def begin_step(self, title: str) -> None:
@@ -52,7 +55,7 @@ class Story:
         return home
 
     def _publish_turn(self) -> Landed:
-        self.begin_step("An agent publishes a pinned memory, and then a turn with a tool call")
+        self.begin_step("An agent publishes a pinned memory, a turn with a tool call, and an event of its own")
         written = _publish_home(self._shop, "Oslo", expected=0)
         if isinstance(written, Rejected):
             raise Unavailable(written.detail)
@@ -72,9 +75,11 @@ class Story:
         for key, reply in replies.items():
             data = {**names, "question": "q1", "given": items, "messages": [reply]}
             self._shop.publish("conversations.add.v1", data, key=key)
+        shipped = SessionEvent(user=USER, session=_SESSION, type="order.shipped", body={"parcel": "ZX81"})
+        self._shop.publish(shipped, key="q1-shipped")
         self._shop.flush()
 
-        print_detail("It publishes four events: the question, the call, its result and the answer.")
+        print_detail(f"It publishes the question, the call, its result, the answer, and the event {shipped.type}.")
         return written.facts[0]
 
     def _show_numbers(self) -> None:
@@ -84,6 +89,10 @@ class Story:
         for message in self._chat.messages():
             calls = [f"{call.name}({call.arguments})" for call in message.calls]
             print_detail(f"{message.number}  {message.role:<9}  {message.text or ', '.join(calls)}")
+        for event in _wait_for(self._order.events):
+            print_detail(
+                f"The session {event.session} has event {event.sequence}: {event.type} {json.dumps(event.body)}"
+            )
 
     def _show_conflict(self, home: Landed) -> None:
         self.begin_step(f"Two agents have read version {home.memory_version} of that memory, and both change it")

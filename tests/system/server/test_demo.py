@@ -14,7 +14,7 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
-WORDS = [b"peanuts", b"lives in Oslo", b"Where is my order", b"Customer support", b"Wolves hunt deer"]
+WORDS = [b"peanuts", b"order-7", b"lives in Oslo", b"Where is my order", b"Customer support", b"Wolves hunt deer"]
 FAILING_DEMO = """
 import sys
 from mnemolog.cli import main
@@ -30,6 +30,7 @@ def test_the_story_on_a_folder(monkeypatch):
     _, numbers, conflict, recall, crash, past, erasure, sdks = re.split(r"\n\d\. ", run("demo"))[1:]
 
     assert re.findall(r"(\d)  (\w+)", numbers) == [("0", "user"), ("1", "assistant"), ("2", "tool"), ("3", "assistant")]
+    assert 'event 0: order.shipped {"parcel": "ZX81"}' in numbers
     assert re.search(r"Narvik: rejected, because .*version 2\b.*version 1\b", conflict)
     assert "- My daughter is allergic" in recall
     assert crash.count("2 memories, and 4 messages") == 2
