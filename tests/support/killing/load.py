@@ -140,6 +140,8 @@ class Load:
                         if number % 2
                         else sample_commands.add_memory(str(number), agent=f"a{number % 97}")
                     )
+                    if number % 4 == 1:  # Sessions keep opening, so that a kill also meets a command of several facts.
+                        command = sample_commands.add_event(f"order {number // 200}", user)
                     task = asyncio.create_task(self._publish(log, command, str(number)))
                     sending.add(task)
                     task.add_done_callback(sending.discard)

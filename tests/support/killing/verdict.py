@@ -125,6 +125,8 @@ def _kept(facts: list[Fact], load: Load) -> None:
     there = defaultdict[str, list[tuple[str, str]]](list)
     texts: dict[str, str] = {}
     for fact in facts:
+        if getattr(fact.payload, "session", None):  # A named event's outcome leaves out what it has opened.
+            there[fact.command].clear()
         there[fact.command].append((fact.stream, fact.subject))
         text = getattr(fact.payload, "content", None)
         if isinstance(text, str):

@@ -311,6 +311,18 @@ class Load:
 
         return write
 
+    def add_named(self, api: Client, name: str, session: str) -> Callable[[str], bool]:
+        """Return a writer of an agent's own events. `session` is the path by which an SDK reads them."""
+
+        def write(text: str) -> bool:
+            answer = api("POST", "/events", {"session": name, "type": "step", "body": {"content": text}}, key=text)
+            if self.acknowledged(answer, 201):
+                assert self.events[session].setdefault(answer.body["sequence"], text) == text
+                return True
+            return False
+
+        return write
+
     def batches(self, api: Client, session: str) -> Callable[[str], bool]:
         """Return a writer of three events at once."""
 
@@ -348,7 +360,10 @@ def test_guarantee_9_ten_kills_under_load_lose_nothing_acknowledged_and_double_n
     """
     api, keeper = serving.datarobot(), serving.sap()
     sessions = [space_and_session(api) for _ in range(3)]
+    api("POST", "/events", {"session": "order", "type": "step", "body": {"content": "first"}})
+    sessions.append("/api/v2/memory/{space}/sessions/{id}/".format_map(api("GET", "/sessions").body["items"][0]))
     load = Load()
+    load.run(load.add_named(serving.again(api), "order", sessions[3]), "named", keyed=True)
     load.run(load.append(serving.again(api), sessions[0], keyed=False), "loose", keyed=False)
     load.run(load.append(serving.again(api), sessions[0], keyed=True), "keyed", keyed=True)
     load.run(load.append(serving.again(api), sessions[1], keyed=True), "alone", keyed=True)
