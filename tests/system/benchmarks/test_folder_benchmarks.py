@@ -18,6 +18,10 @@ PARTS = {
     "core": ("facts projected per second", {"_COMMANDS": 10, "_BATCHES": 1, "_COMMITS": 2}),
     "appends": ("events per second, batches of 200", {"_ROUNDS": 2, "_TOGETHER": 32, "_BATCHES": 1}),
     "growth": ("messages(last=20)", {"_MEMORIES": 8, "_MESSAGES": 20, "_PEOPLE": 1, "_ROUNDS": 2}),
+    "sessions": (
+        "add an event, ratio",
+        {"_FEW": 2, "_SESSIONS": 4, "_EVENTS": 30, "_ROUNDS": 1, "_CALLS": 2, "_BATCH": 9},
+    ),
     "audit": ("imported per second", {"audit.__defaults__": [100], "_ROUND": 50}),
     "model": ("A text of 160 words, int8", {"_ROUNDS": 1}),
     "search": (

@@ -1,0 +1,84 @@
+"""Agents compete for the numbers of one session through the inbox, while its sequencer is killed."""
+
+import json
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from itertools import product
+
+import pytest
+
+from mnemolog import Memory, Publisher, SessionEvent
+from mnemolog.producers import Rejected
+from tests.support.system.reading import unpack_release
+from tests.support.system.stack import Stack
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
+WRITERS, EACH, TIMEOUT = 8, 50, 240
+RELEASED_CONSUMER = """
+import sys
+from kafka import KafkaConsumer
+from mnemolog import __version__
+from mnemolog.consumers import Erasure, decode_record
+
+assert __version__ == "0.8.0"
+options = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", "consumer_timeout_ms": 120_000}
+for record in KafkaConsumer(sys.argv[2], bootstrap_servers=sys.argv[1], **options):
+    decoded = decode_record(record.key, record.value, record.headers)
+    print(type(getattr(decoded, "payload", decoded)).__name__)
+    if isinstance(decoded, Erasure) and b"/space/" in record.key:
+        break
+"""
+
+
+def test_guarantee_9_eight_writers_leave_400_events_without_a_gap_which_then_expire(kafka, redis, tmp_path):
+    cluster, acknowledged, conflicts = kafka.topics(1), [], []
+
+    def write(writer):
+        expected = 0
+        for step in range(EACH):
+            while True:
+                event = SessionEvent(user="ida", session="order", type=f"{writer}/{step}", expected=expected)
+                result = publisher.outcome(publisher.publish(event), TIMEOUT).result
+                if not isinstance(result, Rejected):
+                    break
+                conflicts.append(result.reason)
+                expected = int(re.search(r"next one is (\d+)", result.detail)[1])
+
+            assert result.facts[0].sequence == expected
+            acknowledged.append((expected, event.type))
+            expected += 1
+
+    with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:
+        worker, gateway = stack.start("worker", "all"), stack.start("serve")
+        worker.wait_ready()
+        roles = ("--role", "program", "--role", "admin")
+        token = json.loads(stack.run("tokens", "create", "--tenant", "acme", *roles, "--json"))["token"]
+        memory = stack.enter_context(Memory(str(gateway.wait_ready().http.base_url), token=token))
+        options = {"tenant": "acme", "actor": "agent/shop", "topic_prefix": cluster.prefix, "inbox": True}
+
+        with Publisher(cluster.servers, **options) as publisher, ThreadPoolExecutor(WRITERS) as pool:
+            writing = pool.map(write, range(WRITERS))
+            until(lambda: len(acknowledged) > 100, timeout=TIMEOUT)
+            worker.popen.kill()
+            assert len(acknowledged) < WRITERS * EACH
+            stack.start("worker", "all")
+            list(writing)
+
+        events = until(memory.session("order", user="ida").events, accept=lambda found: len(found) >= WRITERS * EACH)
+        assert [event.sequence for event in events] == [*range(WRITERS * EACH)]
+        assert [(event.sequence, event.type) for event in events] == sorted(acknowledged)
+        assert {event.type for event in events} == {f"{n}/{step}" for n, step in product(range(WRITERS), range(EACH))}
+        assert set(conflicts) == {"version-mismatch"}
+
+        memory.set_retention(message_days=0)
+        stack.run("retention", "sweep")
+        until(lambda: not memory.people())
+        stack.run("audit", "verify", "--jobs", "1")
+
+    consumer = [sys.executable, "-c", RELEASED_CONSUMER, cluster.servers, cluster.topic("memory.facts")]
+    decoded = subprocess.check_output(consumer, cwd=unpack_release("dd67c91a", tmp_path / "release"), text=True).split()
+    assert (decoded.count("EventAppended"), decoded.count("Erasure")) == (400, 402)
+    assert decoded.count("Tombstone") > 400
