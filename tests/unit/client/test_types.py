@@ -12,6 +12,7 @@ from mnemolog.service.conversations import models as conversations
 from mnemolog.service.corrections import erasure_plan_models, undo_models
 from mnemolog.service.memories import models as memories
 from mnemolog.service.recall import models as recall
+from tests.support.examples import read_programs
 
 pytestmark = pytest.mark.unit
 PROGRAM = """\
@@ -64,7 +65,9 @@ def test_a_result_has_the_literal_values_that_the_service_sends(model):
 
 def test_mypy_notices_each_mistake_and_nothing_else(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
-    command = [sys.executable, "-m", "mypy", str(tmp_path / "program.py")]
+    (tmp_path / "readme.py").write_text(read_programs("../README.md")[0])
+    command = [sys.executable, "-m", "mypy", *map(str, tmp_path.glob("*.py"))]
     printed = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False).stdout
     noticed = {int(line.split(":")[1]) for line in printed.splitlines() if "program.py:" in line and " error: " in line}
     assert noticed == {number for number, line in enumerate(PROGRAM.splitlines(), 1) if "# wrong" in line}, printed
+    assert "readme.py:" not in printed
