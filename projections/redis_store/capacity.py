@@ -1,7 +1,8 @@
 """Measure how full the server of the views is: Redis' memory, or Kvrocks' disk.
 
 1. In a cluster, the fullest node counts.
-2. A measurement is cached for a tenth of a second, and concurrent callers share the request.
+2. A measurement is cached for a tenth of a second, and concurrent callers share the request. While there is more
+   room than anybody could fill meanwhile, `measure_room` uses it for two seconds.
 3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
 4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
    use, and the last measurement stands while that copy is being written. Without one, the usage is unknown.
@@ -26,6 +27,7 @@ from mnemolog.projections.redis_store.versions import FIRST
 
 _log = logging.getLogger(__name__)
 _CACHE_SECONDS = 0.1
+_AMPLE_BYTES, _AMPLE_CACHE_SECONDS = 1 << 30, 2.0
 _BACKOFF_SECONDS = 5.0
 _WAIT_SECONDS = 1.0
 """The timeout for callers of a measurement, counted from its start."""
@@ -89,7 +91,16 @@ class StoreCapacity:
 
     async def measure_room(self) -> float:
         """Return how many bytes may be added until the store counts as full; infinity if that is unknown."""
-        usage = await self.measure() if self._full_percent else None
+        if not self._full_percent:
+            return math.inf
+
+        is_recent = not self._is_stalled and time.monotonic() < self._started_at + _AMPLE_CACHE_SECONDS
+        is_measured = self._usage and self._refresh and self._refresh.done()
+        if is_recent and is_measured and (room := self._compute_room(self._usage)) > _AMPLE_BYTES:
+            return room
+        return self._compute_room(await self.measure())
+
+    def _compute_room(self, usage: Usage | None) -> float:
         return math.inf if usage is None else usage.limit * self._full_percent / 100 - usage.used
 
     async def explain_full(self) -> str:

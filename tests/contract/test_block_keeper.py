@@ -339,3 +339,20 @@ def test_a_block_of_an_earlier_format_is_not_read_and_goes_with_an_erasure_or_th
         assert await views.wire.ask(("HLEN", blocks_key)) == [1]
 
     runner.run(story())
+
+
+def test_a_writer_knows_whether_its_batch_has_left_work_for_the_keeper(views, runner):
+    runner.run(views.add(ANN, LOOSE_ROWS))
+    assert not views.store.may_lack_blocks(0)
+    assert views.store.may_lack_blocks(1), "it has not written there"
+
+    runner.run(views.add(ANN, 1))
+    runner.run(views.add(BOB, 1))
+    assert views.store.may_lack_blocks(0)
+
+    runner.run(views.make_blocks())
+    runner.run(views.add(BOB, 1))
+    assert not views.store.may_lack_blocks(0)
+
+    assert runner.run(views.store.apply(0, 0, [], Checkpoint(1, START))) == "duplicate"
+    assert views.store.may_lack_blocks(0), "another projector has written the batch"

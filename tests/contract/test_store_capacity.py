@@ -178,3 +178,19 @@ def test_kvrocks_is_limited_by_half_of_the_disk_that_it_can_use(start):
     assert usage.resource == "disk"
     assert 5_000_000 <= usage.used < 11_000_000
     assert 2 * usage.limit - usage.used == pytest.approx(shutil.disk_usage(server.folder).free, rel=0.2)
+
+
+@pytest.mark.parametrize(("limit", "is_cached"), [("4gb", True), ("1gb", False)])
+def test_only_ample_room_is_cached_for_long(start, monkeypatch, limit, is_cached):
+    monkeypatch.setattr(capacity_module, "_AMPLE_CACHE_SECONDS", 60)
+    server = start("--maxmemory", limit)
+
+    async def shrink(capacity):
+        await capacity.measure_room()
+        with Redis.from_url(server.url) as client:
+            client.config_set("maxmemory", 1)
+        assert (await capacity.measure_room() > 0) == is_cached
+        with pytest.raises(WriteRefused):
+            await capacity.require_room()
+
+    ask(server.url, shrink)

@@ -8,6 +8,7 @@ from typing import Any
 
 import hiredis
 import pytest
+import uvloop
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from redis.crc import key_slot
@@ -548,3 +549,14 @@ def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
 
     full, empty = asyncio.run(measure())
     assert 100 < (full - empty) / 1_500 <= 1_100
+
+
+def test_a_reset_within_an_exchange_can_be_retried_on_uvloop() -> None:
+    async def ask_after_reset() -> None:
+        async with Corner().wire().link() as link:
+            link._connection._writer.transport.abort()
+            await asyncio.sleep(0)
+            await link.ask(("PING",))
+
+    with pytest.raises(Unavailable):
+        uvloop.run(ask_after_reset())

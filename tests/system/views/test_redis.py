@@ -9,12 +9,14 @@ import asyncio
 import random
 import shutil
 from collections.abc import Callable, Iterator
+from unittest.mock import patch
 
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.rebuild import Rebuild, RebuildResult, drop_leftovers
+from mnemolog.projections.redis_store.client import Link
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.system.redis_deployment import Deployment, N, counted, story
@@ -166,7 +168,9 @@ async def test_a_version_that_differs_takes_over_only_when_told_to(server: Redis
     wire = here.corner.wire()
     for row in rows:
         await wire.ask(("SET", row, forged(*await wire.ask(("GET", row)), content="forged")))
-    result = await rebuild(here).run()
+    with patch.object(Link, "ask", autospec=True, side_effect=Link.ask) as round_trips:
+        result = await rebuild(here).run()
+    assert round_trips.call_count < 2 * result.compared, "samples are read in batches, not singly from each version"
     assert not result.flipped
     assert any(row.endswith(difference.removeprefix("row ")) for row in rows for difference in result.differences)
     assert await here.corner.versions().live() == "1"

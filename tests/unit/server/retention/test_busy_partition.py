@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -79,3 +80,16 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
 
     with patch.object(ranges, "ERASE_LIMIT", 3), patch.object(role, "_ERASE_SECONDS", 0.005):
         asyncio.run(story())
+
+
+def test_the_eraser_sleeps_while_nothing_is_being_erased() -> None:
+    async def story() -> None:
+        log, snapshot = Busy(lambda: NOON, partitions=1), MemorySnapshot(KEY)
+        create = partial(SequencerLoop, log, lambda: snapshot, Rules())
+        working = asyncio.create_task(role.sequence(log, create, PartitionHealth(0), partial(asyncio.sleep, 0)))
+        await until_async(lambda: log.said > 10, 0.01)
+        working.cancel()
+
+    with patch.object(role, "proposals", return_value=[]) as proposals, patch.object(role, "_ERASE_SECONDS", 0):
+        asyncio.run(story())
+    assert proposals.call_count == 1, "only at the start"
