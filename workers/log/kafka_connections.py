@@ -37,7 +37,23 @@ async def open_connection(host: str, port: int, **options: Any) -> AIOKafkaConne
     return connection
 
 
-class _BootstrapConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
+class _Connection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
+    """A connection that does not write after a reset. uvloop would raise RuntimeError, which ends a client for good."""
+
+    def send(self, request: object, **options: Any) -> Any:
+        self._close_if_lost()
+        return super().send(request, **options)
+
+    def _send_sasl_token(self, *arguments: Any, **options: Any) -> Any:
+        self._close_if_lost()
+        return super()._send_sasl_token(*arguments, **options)
+
+    def _close_if_lost(self) -> None:
+        if self._writer and self._writer.is_closing():
+            self.close(CloseReason.CONNECTION_BROKEN)
+
+
+class _BootstrapConnection(_Connection):
     """The connection on which a starting client asks for the brokers."""
 
     async def send(self, request: object, **options: Any) -> Any:
@@ -52,7 +68,7 @@ class _BootstrapConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafk
         return response
 
 
-class _KeptConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
+class _KeptConnection(_Connection):
     """A connection of a client that has started.
 
     After an ordinary close, the kernel goes on sending a socket's bytes for minutes. So a connection with unanswered
