@@ -139,3 +139,21 @@ def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
     # The store flaps until 900 s. The first 100 s allow for probes that succeed by chance.
     assert reported_at >= set(range(100, 900, 5))
     assert rebalances == [False, True]
+
+
+def test_a_member_that_is_cut_off_from_its_group_takes_no_partition_back(monkeypatch):
+    """It would fence the peer that owns the partition by now."""
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment.HEARTBEAT_SECONDS", 0)
+    assignment = Assignment(Cluster("nowhere:1", 1), "memory.commands", "sequencer", None)
+    assign(assignment, [])
+    coordinator = SimpleNamespace(coordinator_id=None)
+    assignment._membership._consumer = SimpleNamespace(_coordinator=coordinator)
+
+    async def run():
+        settling = asyncio.create_task(assignment.settled())
+        await asyncio.sleep(0)
+        assert not settling.done()
+        coordinator.coordinator_id = 1
+        await settling
+
+    asyncio.run(run())
