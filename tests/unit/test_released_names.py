@@ -3,15 +3,18 @@
 import json
 import pkgutil
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.golden.make_signatures import SIGNATURES, describe_parameters
+from mnemolog.client.importer import Problem
+from tests.golden.make_signatures import FIELDS, MODULES, SIGNATURES, describe_parameters, list_fields
 
 pytestmark = pytest.mark.unit
 RELEASED = json.loads((Path(__file__).parents[1] / "golden" / "released-names.json").read_bytes())
 FORMS = json.loads(SIGNATURES.read_bytes())
+RELEASED_FIELDS = json.loads(FIELDS.read_bytes())
 EXCUSED = {
     r"mnemolog\.client\.things:[a-z]+$": "the client's own decoders; their one argument works by position",
     r"mnemolog\.producers\.transport:Transport\.send$": "a protocol, whose one argument is passed by position",
@@ -83,6 +86,29 @@ def test_each_released_form_of_a_call_is_still_accepted(module):
                 breaks[export] = f"({form}) became ({' '.join(current)}): {reason}"
 
     assert breaks == {}
+
+
+@pytest.mark.parametrize("module", sorted(set(map(name_module, RELEASED_FIELDS))))
+def test_each_released_field_stays(module):
+    exports = [export for export in RELEASED_FIELDS if name_module(export) == module]
+    released = {(export, field) for export in exports for field in RELEASED_FIELDS[export]}
+    current = {(export, field) for export in exports for field in list_fields(pkgutil.resolve_name(export))}
+    assert released - current == set()
+
+
+def test_each_module_that_the_manual_imports_is_recorded():
+    root = Path(__file__).parents[2]
+    pages = [root / "README.md", *root.glob("docs/**/*.md"), *root.glob("examples/*.py")]
+    text = "\n".join(page.read_text("utf-8") for page in pages)
+    assert set(re.findall(r"from (mnemolog(?!\.integrations)[\w.]*) import", text)) <= set(MODULES)
+
+
+@pytest.mark.parametrize("name", ["empty_notes", "is_empty_page"])
+def test_a_problem_has_both_spellings_of_its_field(name):
+    problem = Problem("empty", **{name: True})
+    assert (problem.empty_notes, problem.is_empty_page) == (True, True)
+    assert replace(problem, origin="notes.md").empty_notes
+    assert replace(problem, **{name: False}) == Problem("empty")
 
 
 @pytest.mark.parametrize("module", RELEASED)
