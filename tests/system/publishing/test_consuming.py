@@ -137,6 +137,54 @@ def test_a_table_counts_each_fact_once_across_a_restart_and_a_failure(kafka, tmp
     assert not list(tmp_path.glob("*.txt"))
 
 
+FAILING_AGENT = """
+import asyncio, sys
+from mnemolog.faust_app import create_app
+
+app, facts = create_app({group!r}, {cluster.servers!r}, topic_prefix={cluster.prefix!r})
+
+def check(item):
+    if "text 25" in repr(item):
+        {failure}
+    return True
+
+@app.agent(facts)
+async def copy(stream):
+    try:
+        async for item in {loop}:
+            await app.consumer.commit()
+            check(item)
+    finally:
+        for _ in range(5):  # A slow cleanup, into which commits fall.
+            await asyncio.sleep(0.1)
+            await app.consumer.commit()
+
+app.main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("loop", "failure", "status"),
+    [
+        ("stream", "sys.exit(3)", 3),
+        ("stream.enumerate()", "raise asyncio.CancelledError", 1),
+        ("stream.take(10, within=1)", "raise OSError", 1),
+        ("stream.filter(check).take(10, within=1)", "raise OSError", 1),
+    ],
+)
+def test_a_failed_agents_worker_exits_and_commits_only_earlier_facts(kafka, tmp_path, loop, failure, status):
+    cluster = kafka.topics(1)
+    partition = Partition()
+    asyncio.run(write_facts(cluster, [partition.run(add_memory(f"text {number}")).facts[0] for number in range(40)]))
+    program = FAILING_AGENT.format(group=f"{cluster.prefix}memory-copy", cluster=cluster, loop=loop, failure=failure)
+    (tmp_path / "agent.py").write_text(program)
+
+    worker = subprocess.run([sys.executable, "agent.py", "worker"], cwd=tmp_path, timeout=120, check=False)
+
+    assert worker.returncode == status
+    assert 25 >= 40 - count_uncommitted(cluster) // 2 > 1  # With its marker, each fact has two offsets.
+
+
 def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, tmp_path, monkeypatch):
     cluster = kafka.topics(2)
     asyncio.run(abort_a_fact(cluster))
