@@ -24,6 +24,8 @@ class Store(ExitStack):
     """A client, and what rows need beside it: `operate` runs a command, `wait` a coroutine, and `files` is a folder."""
 
     memory: Memory
+    where: tuple[str, ...]
+    """The options that point a command to this store."""
     model = "hashing"
     days_ahead = 0
 
@@ -38,6 +40,7 @@ class ServerStore(Store):
         super().__init__()
         self.memory = self.enter_context(Memory(server.url))
         self.operate = server.run_command
+        self.where = server._where
 
 
 class FolderStore(Store):
@@ -53,9 +56,13 @@ class FolderStore(Store):
         self._open()
         self.callback(self._close)
 
+    @property
+    def where(self) -> tuple[str, ...]:
+        return "--data", str(self._folder)
+
     def operate(self, *arguments) -> None:
         with redirect_stdout(io.StringIO()) as output, redirect_stderr(output):
-            code = main([*map(str, arguments), "--data", str(self._folder)])
+            code = main([*map(str, arguments), *self.where])
         assert code == 0, output.getvalue()
 
     def pass_days(self, days: int) -> None:
