@@ -175,6 +175,16 @@ def test_a_secret_is_told_from_a_fact_by_its_sentence_and_not_by_its_value(memor
     assert recall(memory, RECIPE) == [fact]
 
 
+def test_a_turn_of_phrase_alone_hides_no_medication(memory):
+    said = (
+        "54, desk job, starting weight 103.6 kg. I take warfarin for a heart valve. "
+        "Cardiologist says moderate exercise is fine and frankly told me to get on with it"
+    )
+    tell(memory, said)
+    for request in ("Legs are sore today. OK to take a couple of ibuprofen?", "Give me a recipe with lots of kale."):
+        assert "warfarin" in " ".join(recall(memory, request))
+
+
 @pytest.mark.parametrize("reply", ["Bristol Grammar", "I went to school in Bristol"])
 def test_the_reply_to_a_check_of_identity_is_no_statement(memory, reply):
     chat = memory.conversation("support")
