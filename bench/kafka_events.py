@@ -1,6 +1,5 @@
-"""What a message costs the workers on Kafka: `python -m bench.kafka_events`. It starts Kafka and Redis (Linux).
+"""What a history costs a sequencer: `python -m bench.kafka_events`. It starts Kafka and Redis (Linux).
 
-`speed` compares the CPU time of sequencing and projecting with quix-streams and a bare loop (`kafka_peers.py`).
 `writes` counts the bytes that a sequencer writes once it has a history.
 `takeover` compares a standby's take-over after a short and a long history. bench/README.md has the methods.
 """
@@ -18,7 +17,7 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -26,12 +25,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import httpx
-import redis
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from bench.peers import install_peers
 from bench.rounds import Cost, run_rounds
-from bench.systems import OURS
 from bench.tables import format_table
 from deploy.stack.kafka import Broker, free_port
 from deploy.stack.redis import Redis
@@ -44,29 +40,12 @@ from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.settings.settings import Settings
 
 _ROOT = Path(__file__).resolve().parents[1]
-_PEER_PACKAGES = ("quixstreams==3.28.1", "redis[hiredis]")
-_ROLES = ("sequencer", "projector")
 _TENANT, _AGENT = "acme", "assistant"
 _METRICS_TOKEN = uuid.uuid4().hex
-_PARTITIONS = 4
-_PEOPLE, _MANY_PEOPLE = 1_000, 20_000
+_PEOPLE = 20_000
 _FEW_MESSAGES = 100
-"""A backlog whose cost is that of starting and stopping."""
 _PUBLISHED_AT_ONCE = 20_000
 _TIMEOUT_SECONDS, _PAUSE_SECONDS = 900.0, 0.2
-
-
-class System(NamedTuple):
-    """A program that takes a role as its last argument, and the pattern of the Redis indexes that have all rows."""
-
-    command: Sequence[str]
-    indexes: str
-    checkout: Path = _ROOT
-
-
-def _describe_mnemolog(checkout: Path) -> System:
-    command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker"]
-    return System(command, rf'*:i:\["messages","{_TENANT}"\]', checkout)
 
 
 @dataclass
@@ -105,32 +84,29 @@ class Worker(NamedTuple):
 
 
 class Deployment:
-    """New topics and an empty Redis, for one system."""
+    """New topics, for the workers of one checkout."""
 
-    def __init__(self, servers: Servers, system: System, partitions: int) -> None:
-        self._servers, self._system, self._partitions = servers, system, partitions
+    def __init__(self, servers: Servers, checkout: Path, partitions: int) -> None:
+        self._servers, self._checkout, self._partitions = servers, checkout, partitions
         self._prefix = f"{uuid.uuid4().hex[:8]}."
         self.folder = servers.folder / self._prefix
         self.folder.mkdir()
         settings = Settings(kafka=servers.kafka, topic_prefix=self._prefix, partitions=partitions)
         asyncio.run(topics.run(settings, argparse.Namespace(verb="create", replication=0, min_insync=0), len))
-        self._redis: Any = redis.Redis.from_url(servers.redis_url, protocol=2)
-        self._redis.flushall()
         self._facts = Consumer({"bootstrap.servers": servers.kafka, "group.id": "bench", "enable.auto.commit": False})
         self._facts.assign([TopicPartition(self._prefix + FACTS, n, OFFSET_BEGINNING) for n in range(partitions)])
         self._fact_count = 0
-        self._random = random.Random(0)  # Every system gets the same commands.
+        self._random = random.Random(0)  # Every run gets the same commands.
 
     def close(self) -> None:
-        """Close the clients."""
+        """Close the consumer."""
         self._facts.close()
-        self._redis.close()
 
-    def publish(self, count: int, people: int) -> None:
-        """Publish messages of 100 characters, each for one of so many people."""
+    def publish(self, count: int) -> None:
+        """Publish messages of 100 characters, each for a random person."""
         producer = Producer({"bootstrap.servers": self._servers.kafka})
         for nth in range(count):
-            person = f"user-{self._random.randrange(people)}"
+            person = f"user-{self._random.randrange(_PEOPLE)}"
             target = {"agent": _AGENT, "invoker": person, "group": "chat"}
             part = {"role": "USER", "content": self._random.randbytes(50).hex()}
             identifier = str(uuid.UUID(bytes=self._random.randbytes(16)))
@@ -148,10 +124,6 @@ class Deployment:
             self._fact_count += sum(not record.error() and record.key() != CONTROL_KEY.encode() for record in records)
         return self._fact_count
 
-    def count_rows(self) -> int:
-        """Return how many messages are in Redis."""
-        return sum(self._redis.zcard(index) for index in self._redis.keys(self._system.indexes))
-
     @contextmanager
     def run_worker(self, role: str) -> Iterator[Worker]:
         """Run a role in a new folder, and stop it with SIGTERM."""
@@ -168,9 +140,9 @@ class Deployment:
         }
         environment = {name: value for name, value in os.environ.items() if not name.startswith("MNEMOLOG_")}
         environment |= {f"MNEMOLOG_{name}": str(value) for name, value in settings.items()}
-        environment["PYTHONPATH"] = str(self._system.checkout)
+        environment["PYTHONPATH"] = str(self._checkout)
         with (self.folder / "log").open("ab") as log:
-            command = [*self._system.command, role]
+            command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", role]
             process = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)  # noqa: S603 -- our own
         try:
             yield Worker(process, port)
@@ -188,62 +160,15 @@ class Deployment:
             time.sleep(_PAUSE_SECONDS)
 
 
-def _read_children_cpu() -> float:
-    times = os.times()
-    return times.children_user + times.children_system
-
-
-def _time_backlog(servers: Servers, system: System, count: int) -> dict[str, float]:
-    """Return the CPU seconds of each role's process, from its start on a backlog to its end."""
-    seconds = {}
-    with closing(Deployment(servers, system, _PARTITIONS)) as deployment:
-        deployment.publish(count, _PEOPLE)
-        for role, count_done in zip(_ROLES, (deployment.count_facts, deployment.count_rows), strict=True):
-            before = _read_children_cpu()
-            with deployment.run_worker(role) as worker:
-                deployment.wait_for(worker, count_done, count)
-            seconds[role] = _read_children_cpu() - before
-    return seconds
-
-
-def _take_turn(servers: Servers, system: System, count: int, round_: int) -> Cost:
-    """Return the µs for a message. Round 0 only warms the servers and the compiled modules up."""
-    idle = _time_backlog(servers, system, _FEW_MESSAGES)
-    if not round_:
-        return dict.fromkeys([*_ROLES, "both"], 1.0)
-    busy = _time_backlog(servers, system, _FEW_MESSAGES + count)
-    cost = {role: (busy[role] - idle[role]) * 1e6 / count for role in _ROLES}
-    return cost | {"both": sum(cost.values())}
-
-
-def compare_speed(servers: Servers, options: argparse.Namespace) -> str:
-    """Return a table of each system's CPU time for a message."""
-    peer = [str(install_peers(_PEER_PACKAGES, "kafka-peers")), "-m", "bench.kafka_peers"]
-    systems = {
-        OURS: _describe_mnemolog(_ROOT),
-        "quix-streams": System([*peer, "quix"], "*index"),
-        "a bare loop": System([*peer, "bare"], "*index"),
-    }
-    if options.release:
-        systems["the release"] = _describe_mnemolog(options.release.resolve())
-    turns = {name: partial(_take_turn, servers, system, options.messages) for name, system in systems.items()}
-    rows = [
-        [name, *(f"{cost[column]:.0f}" for column in (*_ROLES, "both")), f"{cost.get('both ratio', 1):.2f}"]
-        for name, cost in run_rounds(turns, options.rounds).items()
-    ]
-    return format_table(["µs of CPU for a message", "Sequence", "Project", "Both", f"Ratio to {OURS}"], rows)
-
-
 def count_writes(servers: Servers, options: argparse.Namespace) -> str:
     """Return what a sequencer of one partition writes and keeps, after a history."""
-    system = _describe_mnemolog(options.release.resolve() if options.release else _ROOT)
     total = options.history + options.messages
-    with closing(Deployment(servers, system, 1)) as deployment:
+    with closing(Deployment(servers, options.release.resolve(), 1)) as deployment:
         with deployment.run_worker("sequencer") as worker:
-            deployment.publish(options.history, _MANY_PEOPLE)
+            deployment.publish(options.history)
             deployment.wait_for(worker, deployment.count_facts, options.history)
             before = worker.read_proc("io", "wchar")
-            deployment.publish(options.messages, _MANY_PEOPLE)
+            deployment.publish(options.messages)
             deployment.wait_for(worker, deployment.count_facts, total)
             written_bytes = worker.read_proc("io", "wchar") - before
             peak_kib = worker.read_proc("status", "VmHWM")
@@ -259,18 +184,20 @@ def count_writes(servers: Servers, options: argparse.Namespace) -> str:
 def _time_takeover(servers: Servers, options: argparse.Namespace, history: int, round_: int) -> Cost:
     """Return the standby's CPU ms and the seconds from its owner's kill to the next fact. Round 0 only warms up."""
     history = history if round_ else _FEW_MESSAGES
-    system = _describe_mnemolog(options.release.resolve() if options.release else _ROOT)
-    with closing(Deployment(servers, system, 1)) as deployment, deployment.run_worker("sequencer") as owner:
-        deployment.publish(1, _MANY_PEOPLE)
+    with (
+        closing(Deployment(servers, options.release.resolve(), 1)) as deployment,
+        deployment.run_worker("sequencer") as owner,
+    ):
+        deployment.publish(1)
         deployment.wait_for(owner, deployment.count_facts, 1)
         with deployment.run_worker("sequencer") as standby:
             deployment.wait_for(standby, standby.count_ready_standbys, 1)
-            deployment.publish(history - 1, _MANY_PEOPLE)
+            deployment.publish(history - 1)
             deployment.wait_for(owner, deployment.count_facts, history)
             time.sleep(options.pause)
             cpu_ms, killed_at = standby.read_cpu_ms(), time.monotonic()
             owner.process.kill()
-            deployment.publish(1, _MANY_PEOPLE)
+            deployment.publish(1)
             deployment.wait_for(standby, deployment.count_facts, history + 1)
             return {"cpu": standby.read_cpu_ms() - cpu_ms, "seconds": time.monotonic() - killed_at}
 
@@ -288,11 +215,7 @@ def compare_takeovers(servers: Servers, options: argparse.Namespace) -> str:
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     verbs = parser.add_subparsers(required=True)
-    speed, writes, takeover = map(verbs.add_parser, ("speed", "writes", "takeover"))
-    speed.set_defaults(measure=compare_speed)
-    speed.add_argument("--messages", type=int, default=40_000, help="in each backlog")
-    speed.add_argument("--rounds", type=int, default=3)
-    speed.add_argument("--release", type=Path, metavar="CHECKOUT", help="another version, to measure as well")
+    writes, takeover = map(verbs.add_parser, ("writes", "takeover"))
     writes.set_defaults(measure=count_writes)
     writes.add_argument("--history", type=int, default=320_000, help="messages before those that are measured")
     writes.add_argument("--messages", type=int, default=80_000, help="enough for several saves")
@@ -301,7 +224,7 @@ def _parse_options() -> argparse.Namespace:
     takeover.add_argument("--pause", type=float, default=15, help="seconds between the last write and the kill")
     takeover.add_argument("--rounds", type=int, default=3)
     for verb in (writes, takeover):
-        verb.add_argument("--release", type=Path, metavar="CHECKOUT", help="another version, to measure instead")
+        verb.add_argument("--release", type=Path, default=_ROOT, metavar="CHECKOUT", help="to measure instead")
     return parser.parse_args()
 
 

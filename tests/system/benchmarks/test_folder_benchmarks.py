@@ -36,10 +36,6 @@ PARTS = {
             "_ADDED": {1: 2},
         },
     ),
-    "large": (
-        "facts filled in per second",
-        {"large.__defaults__": [400], "MEMORIES": 100, "FEWER": 50, "_AT_ONCE": 50, "_ROUNDS": 2},
-    ),
     "people": (
         "vectors indexed per second",
         {"MEMORIES": 200, "OF_ONE": 20, "PEOPLE": 20, "_AT_ONCE": 100, "_ROUNDS": 2},

@@ -77,12 +77,14 @@ def test_the_inbox_prints_a_ratio_for_each_kind_of_event(kafka):
     assert [kind["commands"]["wall ratio"] > 0 for kind in figures.values()] == [True] * 5
 
 
-def test_kafka_events_prints_a_row_for_each_system():
-    from bench.kafka_events import _PEER_PACKAGES
+def test_the_pipeline_prints_each_part(request):
+    from bench.pipeline.__main__ import PEER_PACKAGES
 
-    require_peers(_PEER_PACKAGES, "kafka-peers")
-    rows = read_table(run_benchmark("bench.kafka_events", "speed", "--messages", 100, "--rounds", 1))
-    assert rows.keys() == {"mnemolog", "quix-streams", "a bare loop"}
+    require_peers(PEER_PACKAGES, "kafka-peers")
+    qdrant = qdrants.killable()
+    request.addfinalizer(qdrant.remove)
+    rows = read_table(run_benchmark("bench.pipeline", "--seconds", 1, "--backlog", 40, qdrant=qdrant.url))
+    assert [bool(cells["A backlog"]) for title, cells in rows.items() if title.startswith("**")] == [True] * 4
 
 
 def test_kafka_events_prints_the_size_of_a_snapshot():

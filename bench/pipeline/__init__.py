@@ -1,0 +1,1 @@
+"""The pipeline on Kafka, from `publish` until a turn can be read and searched."""
