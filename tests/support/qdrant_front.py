@@ -13,11 +13,15 @@ import warnings
 from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import numpy as np
 from pydantic_core import to_jsonable_python
 from qdrant_client import models
+from qdrant_client.local import local_collection
+from qdrant_client.local.payload_filters import calculate_payload_mask
 from qdrant_client.local.qdrant_local import QdrantLocal
 
 from mnemolog.projections.qdrant_index.client import REQUEST
+from mnemolog.projections.vectors.points import OWNER
 
 
 class ConflictError(Exception):
@@ -114,8 +118,8 @@ class Front:
         return self._local.batch_update_points(name, models.UpdateOperations(operations=operations).operations)
 
     def _scroll(self, name, request):
-        # Workers look for requests ten times a second. The local mode has no index, and testing every point so often
-        # would leave it no time for writes and searches.
+        # Workers look for requests several times a second. The local mode has no index, and testing every point so
+        # often would leave it no time for writes and searches.
         match (request.filter and request.filter.must) or ():
             case [models.FieldCondition(key=key, match=models.MatchAny(any=partitions))] if key == REQUEST:
                 points = self._local.retrieve(name, sorted(self._request_ids[name]))
@@ -138,8 +142,29 @@ class Front:
         )
 
 
+def filter_by_owner_first(payloads, payload_filter, ids_inv, deleted_per_vector):
+    """Apply a filter only to the points of the owner that it requires, as a server's index would.
+
+    The local mode takes 40 µs for each point. A search that waits for its vectors repeats its query, and would keep the
+    workers from writing them.
+    """
+    conditions = (payload_filter and payload_filter.must) or ()
+    matches = [condition.match for condition in conditions if getattr(condition, "key", None) == OWNER]
+    if not matches or not isinstance(matches[0], models.MatchValue):
+        return calculate_payload_mask(payloads, payload_filter, ids_inv, deleted_per_vector)
+
+    owner = matches[0].value
+    places = [at for at, payload in enumerate(payloads) if payload.get(OWNER) == owner]
+    own_payloads, own_ids = [payloads[at] for at in places], [ids_inv[at] for at in places]
+    own_deleted = {name: flags[places] for name, flags in deleted_per_vector.items()}
+    mask = np.zeros(len(payloads), dtype=bool)
+    mask[places] = calculate_payload_mask(own_payloads, payload_filter, own_ids, own_deleted)
+    return mask
+
+
 def serve(port, folder):
     """Answer on loopback until the process is killed."""
+    local_collection.calculate_payload_mask = filter_by_owner_first
     front = Front(folder)
 
     class Handler(BaseHTTPRequestHandler):
