@@ -30,8 +30,7 @@ EXAMPLES = {
     "a filter sees the sources of a memory": "a=marked",
     "a late retry brings no expired rule back": "a=shared; b=memories expire; c=retry@a",
     # Passing time
-    "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=days pass; d=reuse key",
-    "nor does it after a sweep": "a=said; b=forget neighbour; c=month passes with policy; d=reuse key",
+    "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=reuse key after days",
     "an aged message withdraws no reply": "a=said; b=begin reply; c=month passes with policy; d=publish reply",
     "an aged memory withdraws no reply": "a=written; b=begin reply; c=memories expire; d=publish reply",
     "an erasure before a sweep still withdraws it": (

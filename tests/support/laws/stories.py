@@ -54,7 +54,7 @@ SETTINGS = {
     "expired": "d=messages expire; {}",
     "held": "d=hold; {}; f=month passes",
     "undone meanwhile": "d=undo chat@a; {}; f=reverse undo",
-    "key reused": "d=forget neighbour; {}; f=days pass; g=reuse key",
+    "key reused": "d=forget neighbour; {}; f=reuse key after days",
     "answered late": "d=begin reply; {}; f=month passes with policy; g=publish reply",
 }
 """What surrounds the operation. A new setting finds more than further seeds do."""

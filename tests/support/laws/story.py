@@ -54,8 +54,8 @@ class Story:
         """The label of the last backup, and the user's name at that time."""
         self.thread = []
         """The history that LangChain keeps for itself."""
-        self.spent_keys: dict[str, int] = {}
-        """The keys of forgotten neighbours, each with the day on which it was used."""
+        self.spent_key: str | None = None
+        """The key of a forgotten neighbour."""
         self.given = []
         """The context of a reply that is not published yet."""
         self.expired_ids: set[str] = set()
@@ -144,6 +144,10 @@ class Story:
         """Send the request that stores a thing, and keep it for a late retry."""
         self.send_twice(request)
         thing.retry = request
+
+    def publish(self, event, key: str = ""):
+        with self.memory.publisher() as publisher:
+            return publisher.outcome(publisher.publish(event, key=key)).result
 
     def take_turn(self, thing: Thing, question: str, respond=None, **options) -> None:
         """Ask a question in a thing's chat. `respond` finishes the turn; without it, the thing's answer does."""

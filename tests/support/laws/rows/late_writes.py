@@ -1,7 +1,6 @@
-"""Writes that come days or months after what they rest on: a key that is used again, and a reply that has waited."""
+"""What matters only days or months later: a neighbour's key, and a reply that waits. See `world.py`."""
 
 from mnemolog import TurnEvent
-from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.laws.oracle import View
 from tests.support.laws.story import EVERYTHING, need
 from tests.support.neighbours import find_neighbour
@@ -12,23 +11,9 @@ def forget_neighbour(story):
     neighbour = find_neighbour("local", story.agent, story.user)
     key = f"{story.agent} {story.label}"
     messages = [{"role": "user", "text": "Hello!"}]
-    _publish(story, TurnEvent(user=neighbour, agent=story.agent, conversation="home", messages=messages), key)
-    story.memory.forget(user=neighbour)
-    story.spent_keys[key] = story.store.days_ahead
-
-
-def reuse_key(story):
-    """Publish under a key of days ago. A rejection is no loss, since its advice can be followed."""
-    key = need([key for key, day in story.spent_keys.items() if day < story.store.days_ahead])[0]
-    thing = story.add_thing(chat=f"new {story.label}")
-    messages = [{"role": "user", "text": thing.text}]
-    event = TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages)
-
-    if isinstance(result := _publish(story, event, key), Rejected):
-        assert result.reason is Reason.KEY_REUSED
-        _publish(story, event)
-    del story.spent_keys[key]
-    story.expect.has(thing.fact, View.MESSAGES | View.STORE)
+    story.publish(TurnEvent(user=neighbour, agent=story.agent, conversation="home", messages=messages), key)
+    story.memory.forget(user=neighbour, receipt=True)  # The eraser's last fact must not come days later.
+    story.spent_key = key
 
 
 def begin_reply(story):
@@ -42,15 +27,10 @@ def publish_reply(story):
     need(story.given and "move" not in story.rows.values())  # A copy has ids of its own.
     thing = story.add_thing(chat=f"late {story.label}")
     messages = [{"role": "user", "text": thing.text}, {"role": "assistant", "text": thing.answer}]
-    _publish(story, TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages, given=story.given))
+    story.publish(TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages, given=story.given))
 
     if story.list_missing_sources() - story.expired_ids:
         story.expect.never(thing.reply, View.MODELS)
     else:
         story.expect.has(thing.reply, View.MESSAGES)
     story.given = []
-
-
-def _publish(story, event, key=""):
-    with story.memory.publisher() as publisher:
-        return publisher.outcome(publisher.publish(event, key=key)).result

@@ -2,15 +2,29 @@
 
 from functools import partial
 
+from mnemolog import TurnEvent
+from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.laws.oracle import Law, View, under
 
 _WRITES = {"edit", "correct", "end wish", "reword", "unpin"}
 """The rows that take something away by a mere write, which no list of erasures has."""
 
 
-def days_pass(story):
+def reuse_key_after_days(story):
+    """Let days pass, and publish under a neighbour's key, if any. This is one step, as readers keep a slot busy."""
     yield partial(story.store.pass_days, 3)
     story.end_retries()
+    if not story.spent_key:
+        return
+
+    thing = story.add_thing(chat=f"new {story.label}")
+    event = TurnEvent(
+        **story.name_owner(thing), conversation=thing.chat, messages=[{"role": "user", "text": thing.text}]
+    )
+    if isinstance(result := story.publish(event, story.spent_key), Rejected):  # Follow its advice.
+        assert result.reason is Reason.KEY_REUSED
+        story.publish(event)
+    story.expect.has(thing.fact, View.MESSAGES | View.STORE)
 
 
 def month_passes(story):

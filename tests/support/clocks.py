@@ -1,0 +1,11 @@
+"""Let time pass for the folders of this process."""
+
+from types import SimpleNamespace
+
+from mnemolog.domain.values.times import DAY
+from mnemolog.process import clock
+
+
+def pass_days(monkeypatch, days):
+    read_clock = clock._clock.now
+    monkeypatch.setattr(clock, "_clock", SimpleNamespace(now=lambda: read_clock() + days * DAY))

@@ -1,0 +1,74 @@
+"""Turns and files that are taken up again after days or weeks."""
+
+import json
+
+import pytest
+
+from mnemolog import SHARED, Memory
+from mnemolog.cli.main import main
+from tests.support.clocks import pass_days
+from tests.support.turns import call_tool
+
+pytestmark = pytest.mark.unit
+SECRET, ECHO = "My locker code is 48215, at the harbour gym.", "Your locker code is 48215, at the harbour gym."
+
+
+@pytest.fixture
+def memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_DATA", str(tmp_path / "data"))
+    with Memory(tmp_path / "data", settings={"shared": True}) as memory:
+        yield memory
+    assert main(["audit", "verify"]) == 0
+
+
+def test_an_echo_of_expired_sources_stands_unless_another_was_erased(memory, monkeypatch):
+    users = [memory.for_user(name) for name in ("ann", "bob")]
+    memory.add(f"{SECRET} Tell nobody.", user=SHARED, pinned=True)
+    erased = users[1].add("The harbour gym has my locker, with the code 48215.", pinned=True)
+    for user in users:
+        user.conversation("old").add("user", SECRET)
+
+    pass_days(monkeypatch, 29)
+    turns = [user.conversation("new").begin_turn("What is my locker code?") for user in users]
+    assert [len(turn.context.items) for turn in turns] == [2, 3]
+    memory.delete(erased.id)
+
+    pass_days(monkeypatch, 2)
+    memory.set_retention(message_days=30, memory_days=30)
+    assert main(["retention", "sweep"]) == 0
+    assert not users[0].conversation("old").messages()
+    assert [turn.finish(ECHO).withdrawn for turn in turns] == [False, True]
+
+
+def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeypatch):
+    chat = memory.conversation("shop", user="ann")
+    turn = chat.begin_turn("Refund order 7.", idempotency_key="17")
+    turn.finish(call_tool("call"))
+    turn.add_result(turn.calls[0], "Paid.")
+
+    pass_days(monkeypatch, 21)
+    retry = chat.begin_turn("Refund order 7.", idempotency_key="17")
+    assert (retry.question.id, list(retry.calls)) == (turn.question.id, [])
+
+
+def test_a_file_that_is_resumed_after_days_doubles_nothing_and_undoes_nothing(memory, monkeypatch, tmp_path, capsys):
+    def publish(*memories):
+        file = tmp_path / "events.jsonl"
+        file.write_text("\n".join(json.dumps({"type": "memories.add.v1", "data": data}) for data in memories))
+        return main(["publish", str(file), "--tenant", "local"])
+
+    lines = [
+        {"user": "ann", "key": "home", "text": "Oslo"},
+        {"user": "ann", "text": "Tea"},
+        {"user": "dan", "text": "Gin"},
+    ]
+    assert publish(*lines) == 0
+    memory.add("Bergen", user="ann", key="home")
+    memory.forget(user="dan", receipt=True)  # It waits for the eraser, so the slot is quiet afterwards.
+
+    pass_days(monkeypatch, 3)
+    assert publish(*lines, {"user": "ann", "text": "Cats"}) == 1
+    assert "key-reused" in "".join(capsys.readouterr())
+    assert {entry.text for entry in memory.list(user="ann")} == {"Bergen", "Tea", "Cats"}
+    assert (memory.count(user="ann"), memory.count(user="dan")) == (3, 0)
