@@ -37,6 +37,11 @@ def me(memory, request):
     return memory.for_user(request.node.name)
 
 
+def find_neighbour(user):
+    slot = slot_of("local", "assistant", user)
+    return next(name for name in map(str, itertools.count()) if slot_of("local", "assistant", name) == slot)
+
+
 def test_it_equals_the_reads_of_that_time_less_what_was_erased(memory, me):
     chat, session = me.conversation("move", agent="mover"), me.session("move")
     home, code = me.add("Lives in Oslo.", key="home"), me.add("The code is 4711.")
@@ -97,9 +102,11 @@ def test_a_memory_is_retired_from_its_expiry_on(tmp_path, monkeypatch):
     assert (before.memories, after.memories, [entry.retired for entry in after.retired]) == ([entry], [], ["expired"])
 
 
-def test_other_slots_are_not_read(memory, me, monkeypatch):
-    memory.add_many([{"text": f"Rows {number} km."} for number in range(20)], user="dan")
-    me.add("Likes oolong.", agent="shop")
+def test_of_others_only_the_first_message_of_a_neighbours_chat_is_read(memory, me, monkeypatch):
+    monkeypatch.setattr("mnemolog.audit.fact_index._MAX_GAP_RECORDS", 1)
+    for user in [find_neighbour(me.user), me.user] * 3:
+        memory.conversation("tea", user=user).add("user", "I like oolong." if user == me.user else "I like mint.")
+        memory.add("Rows on Sundays.", user="dan")
     values = []
     read_facts = SqliteLog.facts
 
@@ -110,15 +117,14 @@ def test_other_slots_are_not_read(memory, me, monkeypatch):
         return records
 
     monkeypatch.setattr(SqliteLog, "facts", record_facts)
-    memory.replay(user=me.user)
-    assert [b"oolong" in value for value in values] == [True]
+    assert memory.replay(user=me.user).messages == me.conversation("tea").messages()
+    assert [b"oolong" in value for value in values] == [False, True, True, True]
 
 
 @pytest.mark.parametrize("key", [None, "same"], ids=["rows", "versions"])
 def test_the_limit_counts_only_the_users_own_facts(memory, me, monkeypatch, key):
     monkeypatch.setattr(user_slots, "MAX_FACTS", 2)
-    slot = slot_of("local", "assistant", me.user)
-    neighbour = next(name for name in map(str, itertools.count()) if slot_of("local", "assistant", name) == slot)
+    neighbour = find_neighbour(me.user)
     for number in range(3):
         memory.add(f"Rows {number} km.", user=neighbour, key=key)
     own = [me.add("Likes tea."), me.add("Likes cake.")]
