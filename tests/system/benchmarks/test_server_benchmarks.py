@@ -77,6 +77,12 @@ def test_the_inbox_prints_a_ratio_for_each_kind_of_event(kafka):
     assert [kind["commands"]["wall ratio"] > 0 for kind in figures.values()] == [True] * 5
 
 
+@pytest.mark.parametrize("runtime", ["folder", "kafka"])
+def test_a_replay_is_timed_at_two_sizes(runtime):
+    figures = json.loads(run_benchmark("bench.replay", runtime, "--turns", 100, "--users", 2, "--rounds", 1))
+    assert figures["large"]["wall ratio"] > 0
+
+
 def test_the_pipeline_prints_each_part(request):
     from bench.pipeline.__main__ import PEER_PACKAGES
 
