@@ -27,7 +27,6 @@ class Store(ExitStack):
     where: tuple[str, ...]
     """The options that point a command to this store."""
     model = "hashing"
-    days_ahead = 0
 
     def __init__(self) -> None:
         super().__init__()
@@ -50,6 +49,7 @@ class FolderStore(Store):
         self._options = {"model": model, "extract_url": learner_url, "extract_model": "small", "settings": SETTINGS}
         self._folder = self.files / "data"
         self._backup = self.files / "backup.tar"
+        self._days_ahead = 0
 
         self.enter_context(mock.patch.dict("os.environ", MNEMOLOG_MODEL=model))
         self.enter_context(mock.patch.object(clock, "_clock", SimpleNamespace(now=self._read_clock)))
@@ -67,7 +67,7 @@ class FolderStore(Store):
 
     def pass_days(self, days: int) -> None:
         self._close()
-        self.days_ahead += days
+        self._days_ahead += days
         self._open()
 
     def pass_month(self) -> None:
@@ -103,7 +103,7 @@ class FolderStore(Store):
         self._open()
 
     def _read_clock(self) -> int:
-        return time.time_ns() // 1_000 + self.days_ahead * DAY
+        return time.time_ns() // 1_000 + self._days_ahead * DAY
 
     def _open(self) -> None:
         self.memory = Memory(self._folder, **self._options)

@@ -81,6 +81,11 @@ def test_retention_prints_a_figure_for_each_erasure():
     assert "a space of 2 sessions" in output
 
 
+def test_residue_prints_the_bytes_of_an_expired_message():
+    output = run_benchmark("bench.residue", "--conversations", 4, "--once")
+    assert "bytes in the facts" in output
+
+
 def test_rewrites_prints_a_line_for_each_phase():
     output = run_benchmark(
         "bench.rewrites", "--megabytes", 1, "--guests", 1, constants={"bench.rewrites._QUIET_SECONDS": 1}
