@@ -129,8 +129,7 @@ Gateways store no vectors, but they [ask the workers](../design/adr/0033-a-searc
 for missing ones by writing to the collection. The `retention` worker reads it, too. Qdrant's own indexes come on top of
 the [measured sizes](measurements.md).
 
-After a change of `MNEMOLOG_QDRANT_MESSAGES` to `all`, the workers embed the messages that they had left out. Only in a
-collection of 0.6.0 or earlier do they begin at the log's end; `mnemolog index` embeds its history.
+After a change of `MNEMOLOG_QDRANT_MESSAGES` to `all`, the workers embed the messages that they had left out.
 
 Shards and replicas apply when a collection is created. To change them, delete the collection, and the workers fill a
 new one from the log.

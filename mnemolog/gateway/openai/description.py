@@ -14,7 +14,8 @@ What is stored:
 - Up to ten new messages of the user at the end are stored, as one question.
 - After a retry, or if two models are asked, the question is stored once, with every answer. Open WebUI's "Continue
   Response" is a further answer to the same question.
-- New words under the id of a stored question reach the model, but are not stored.
+- New words under the id of a stored question are an edit. If the request still has the old question, they reach the
+  model, but are not stored.
 - Pictures are forwarded, and stored as `[image]`. Open WebUI's list of attached files is not stored.
 - A message with media directly after a tool's result counts as the tool's, even if the user wrote it. To have it
   stored, put an assistant's message between the two.
