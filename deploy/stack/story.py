@@ -32,7 +32,7 @@ def tell_story(url: str, kafka: str, prefix: str = "") -> None:
 
     story.begin_step("The log still verifies")
     print_detail(run("audit", "verify"))
-    print_heading("Next: docs/kafka/publishing.md.")
+    print_heading("Next: docs/pipeline/publish.md.")
 
 
 def _read_facts(kafka: str, topic: str) -> Iterator[object]:

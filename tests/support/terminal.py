@@ -77,6 +77,12 @@ class Page:
             block = replace(block, code=fill_in(block.code, {printed: real}), shown=shown)
         return block
 
+    def take_all(self, values=None):
+        """Yield the remaining blocks in order, each with those of a test's values that it needs."""
+        for block in list(self._left):
+            needed = {printed: real for printed, real in (values or {}).items() if printed in block.code}
+            yield self.take(block.code, needed)
+
 
 class Terminal:
     """Runs blocks with this process' variables. Leaving `with` stops what was started in the background."""

@@ -112,7 +112,7 @@ def site(kafka, tmp_path_factory):
 
             start_processes(terminal, page, worker_port, gateway_port)
 
-            _activate, create_token = join_lines(Page("kafka/publishing.md").take("tokens create").code)
+            _activate, create_token = join_lines(Page("pipeline/publish.md").take("tokens create").code)
             terminal.paste(terminal.type(create_token))
             with Memory() as memory:
                 yield SimpleNamespace(
@@ -164,30 +164,71 @@ def describe_turn(memory, user):
     return [(message.role, message.text, message.metadata) for message in (question, *replies)]
 
 
-def test_the_first_publishing_program_runs_on_kafka_with_only_its_connections_changed(site, terminal):
-    page = Page("kafka/publishing.md", end="## Publish a turn")
-    on_folder = 'memory = Memory("./memory")\npublisher = memory.publisher()\n'
-    on_kafka = page.take("inbox=True", site.address).code
+def move_to_kafka(site):
+    """Return what the manual tells a reader to change in a program for a folder."""
+    memory, publisher = Page("pipeline/publish.md").take("inbox=True", site.address).code.splitlines()
+    return {'memory = Memory("./memory")': memory, "publisher = memory.publisher()": publisher}
 
-    terminal.run(page.take(on_folder, {on_folder: on_kafka}))
+
+def test_the_first_publishing_program_runs_on_kafka_with_only_its_connections_changed(site, terminal):
+    page = Page("../README.md")
+    terminal.run(page.take("memory.publisher()", move_to_kafka(site)))
     replayed = terminal.run(page.take("audit replay", {"--data ./memory": "--tenant acme"}))
     assert "I have moved" in replayed
     assert "Bergen" not in replayed
 
 
+@pytest.mark.parametrize(("name", "end"), [("pipeline/publish.md", "## Run it on Kafka"), ("pipeline/replay.md", None)])
+def test_a_page_of_the_pipeline_prints_the_same_on_kafka(site, terminal, name, end):
+    for block in Page(name, end=end).take_all(move_to_kafka(site) | {"--data ./memory": "--tenant acme"}):
+        terminal.run(block)
+    terminal.variables["memory"].close()
+
+
+def test_the_pipeline_is_queried_with_python_and_curl(site, terminal):
+    *_, responses = map(terminal.run, Page("pipeline/query.md").take_all(move_to_kafka(site)))
+    terminal.variables["memory"].close()
+
+    events, messages, home, memory_hits, message_hits, context = json.loads(f"[{responses.replace('}{', '},{')}]")
+    assert [(event["sequence"], event["type"]) for event in events["items"]] == [(1, "sent")]
+    assert home["text"] == memory_hits["items"][0]["text"] == "Lives in Oslo."
+    assert messages["items"][0]["text"] == message_hits["items"][0]["text"] == "My parcel is late."
+    assert "My parcel is late." in context["text"]
+
+
+def test_a_sweep_of_the_pipeline_leaves_a_tombstone_for_each_erased_fact(site, terminal):
+    page = Page("pipeline/retention.md")
+    terminal.paste(terminal.run(page.take("tokens create")))
+    values = {'"./trial"': "", " --data ./trial": "", KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"}
+    *_, records = map(terminal.run, page.take_all(values))
+    terminal.variables["memory"].close()
+
+    erased = " ".join(re.findall("erasure of (.*)", records)).split()
+    assert sorted(re.findall("tombstone (.*)", records)) == sorted(erased)
+    assert {"group", "session"} <= {key.split("/")[1] for key in erased}
+
+
 def test_the_story_of_the_publishing_page(site, terminal):
-    inbox = {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"}
-
-    with Page("kafka/publishing.md", "## Publish a turn", "## Other ways in") as page:
+    with Page("guide/published-turns.md") as page:
         terminal.run(page.take("inbox=True", site.address))
-        for program in ("def put_home", "def say", "memory.given", "I fly tomorrow", "memory.history"):
-            printed = terminal.run(page.take(program))
-
-        terminal.run(page.take("audit replay", {"TIME": printed.strip()}))
-        terminal.run(page.take("AsyncPublisher", site.address))
-        terminal.run(page.take("conversations shop"))
+        for block in ("def say", "memory.given", "conversations shop"):
+            terminal.run(page.take(block))
         assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]
 
+        publish_from_other_clients(site, terminal)
+
+        page.take("agent.mts")  # The next test runs these two.
+        page.take("async function resume")
+
+        terminal.run(page.take("memory.forget"))
+        terminal.variables["memory"].close()
+
+
+def publish_from_other_clients(site, terminal):
+    inbox = {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"}
+
+    with Page("kafka/publishing.md", end="## Other ways in") as page:
+        terminal.run(page.take("AsyncPublisher", site.address))
         terminal.run(page.take("confluent_kafka", inbox | {"memory.outcomes": f"{site.prefix}memory.outcomes"}))
         headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": terminal.variables["position"]}
         assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
@@ -198,16 +239,10 @@ def test_the_story_of_the_publishing_page(site, terminal):
             subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
             assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
-        page.take("agent.mts")  # The next test runs these two.
-        page.take("async function resume")
-
-        terminal.run(page.take("memory.forget"))
-        terminal.variables["memory"].close()
-
 
 @pytest.mark.skipif(not os.environ.keys() >= {"TEST_KAFKAJS", "TEST_TYPESCRIPT"}, reason="no folders of npm packages")
 def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, terminal, monkeypatch):
-    page = Page("kafka/publishing.md", "## Resume after a crash")
+    page = Page("guide/published-turns.md", "## Resume after a crash")
     program = page.take("kafkajs", {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"})
     command = page.take("node agent.mts")
     install_typescript_program("agent.mts", program.code)
@@ -403,7 +438,7 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
 
         # The other remedies, on a log that needs none. system/kafka/test_lost_facts.py tries them on damage.
         terminal.run(page.take("projections status"))
-        terminal.run(page.take("config rules"))
+        terminal.run(Page("privacy/audit.md").take("config rules"))
         assert_audit_passed(terminal.run(page.take("audit verify")))
         check_settings(page.take("ACCEPT_LOST_COMMANDS"))
         terminal.run(page.take("SKIP_FACTS=0@811", {"/backups/": ""}))

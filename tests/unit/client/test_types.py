@@ -65,9 +65,10 @@ def test_a_result_has_the_literal_values_that_the_service_sends(model):
 
 def test_mypy_notices_each_mistake_and_nothing_else(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
-    (tmp_path / "readme.py").write_text(read_programs("../README.md")[0])
+    for page in ("../README", "pipeline/publish", "pipeline/query", "pipeline/replay", "pipeline/retention"):
+        (tmp_path / f"{Path(page).name}_page.py").write_text("".join(read_programs(f"{page}.md")), "utf-8")
     command = [sys.executable, "-m", "mypy", *map(str, tmp_path.glob("*.py"))]
     printed = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False).stdout
     noticed = {int(line.split(":")[1]) for line in printed.splitlines() if "program.py:" in line and " error: " in line}
     assert noticed == {number for number, line in enumerate(PROGRAM.splitlines(), 1) if "# wrong" in line}, printed
-    assert "readme.py:" not in printed
+    assert "_page.py:" not in printed, printed

@@ -67,7 +67,3 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
             url, token = re.findall(r"=(\S+)", next(line for line in server if "MNEMOLOG_TOKEN=" in line))
             with Memory(url, token=token) as memory:
                 assert [entry.text for entry in memory.list(user="ann")] == [fact]
-
-
-def test_the_first_program_is_the_one_that_the_guide_runs_on_kafka():
-    assert read_programs("../README.md")[0] == read_programs("kafka/publishing.md")[0]
