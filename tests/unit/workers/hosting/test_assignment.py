@@ -157,3 +157,16 @@ def test_a_member_that_is_cut_off_from_its_group_takes_no_partition_back(monkeyp
         await settling
 
     asyncio.run(run())
+
+
+def test_a_standby_that_hangs_is_not_offered_as_caught_up(monkeypatch):
+    """After a network cut, it would get the partition at once, and stop it for the whole replay."""
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
+    assignment = Assignment(Cluster("nowhere:1", 2), "memory.commands", "sequencer", None)
+    assignment._share = Share(reserve=frozenset({0, 1}))
+
+    assignment.report_caught_up(0)
+    for clock.now in range(20):
+        assignment.report_caught_up(1)
+    assert assignment._report(Share()).caught_up == {1}
