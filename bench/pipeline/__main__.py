@@ -33,6 +33,8 @@ _PARTS = ("turns", "peer", "vectors", "commands")
 _TURN_RATES = (BACKLOG, 100, 50, 10, 5)  # The high rates come first, as they warm the broker up.
 _PEER_RATES = (BACKLOG, 50, 5)
 _LINE_RATES = (BACKLOG, 20, 5)
+_TIMED_LINES = 5
+"""How many lines a second are timed. More polls would slow Qdrant down."""
 _COMPUTED_RATE = 1_000
 _WARM_UP_TURNS = 200
 _REDIS_POLL_SECONDS, _QDRANT_POLL_SECONDS = 0.002, 0.1
@@ -92,7 +94,7 @@ class _Benchmark:
                 self._put("the bare model's share of that", rate, _measure_model(embedder, schedule) / cost)
                 if rate:
                     schedule = make_schedule(make_line, count, rate, 1)
-                    latencies = loads.measure_latency(deployment, schedule, _QDRANT_POLL_SECONDS)
+                    latencies = loads.measure_latency(deployment, schedule, _QDRANT_POLL_SECONDS, rate // _TIMED_LINES)
                     self._put_latency("ms until searchable", rate, latencies)
 
             self._put("peak MiB of `vectors`", BACKLOG, deployment.read_peak_mib("vectors"))

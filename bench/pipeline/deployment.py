@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import httpx
 import redis
@@ -75,7 +75,7 @@ class Deployment:
         for worker in self.workers.values():
             exits.callback(worker.terminate)
         self._pids = {role: worker.pid for role, worker in self.workers.items()}
-        self._pids |= {"Redis": self._redis.info("server")["process_id"], "Kafka": broker.pid}
+        self._pids |= {"Redis": self._redis.info("server")["process_id"], "Kafka": cast("int", broker.pid)}
 
         self._topic = INBOX if "router" in system.roles else COMMANDS
         command = [sys.executable, str(Path(__file__).with_name("publisher.py"))]

@@ -65,8 +65,8 @@ def measure_cpu(deployment: Deployment, schedule: Schedule) -> dict[str, float]:
     return {name: value * 1_000 / len(schedule) for name, value in seconds.items()}
 
 
-def measure_latency(deployment: Deployment, schedule: Schedule, poll_seconds: float) -> list[float]:
-    """Return each turn's ms from `publish` until it has arrived. The polls cost CPU time, so this is a run of its own.
+def measure_latency(deployment: Deployment, schedule: Schedule, poll_seconds: float, step: int = 1) -> list[float]:
+    """Return the ms from `publish` until arrival, for every `step`th turn. Polls cost CPU time, so none is measured.
 
     Turns are awaited in their order, so one that overtakes another counts as arriving with that one.
     """
@@ -75,15 +75,20 @@ def measure_latency(deployment: Deployment, schedule: Schedule, poll_seconds: fl
     started_at = time.monotonic()
 
     arrivals = []
-    for due, (_, turn) in zip(accumulate(delay for delay, _ in schedule), schedule, strict=True):
+    for number, due in enumerate(accumulate(delay for delay, _ in schedule)):
+        _, turn = schedule[number]
         user = turn["user"]
         counts[user] += len(turn["messages"])
+        if number % step:
+            continue
+
         time.sleep(max(0, started_at + due - time.monotonic()))
         deployment.wait_until(partial(_has_arrived, deployment, user, counts[user]), poll_seconds)
         arrivals.append(time.monotonic())
 
     _, departures = deployment.wait_published()
-    return [(arrived - left) * 1_000 for left, arrived in zip(departures, arrivals, strict=True)]
+    deployment.wait_until(partial(_has_arrived, deployment, "", counts.total()))
+    return [(arrived - left) * 1_000 for left, arrived in zip(departures[::step], arrivals, strict=True)]
 
 
 def _has_arrived(deployment: Deployment, user: str, count: int) -> bool:
