@@ -91,6 +91,10 @@ class MessageFeeds:
         elif indexer.find_followed(records):
             feed.hurry()
 
+    def is_keeping_up(self) -> bool:
+        """Return whether new messages get their vectors soon, without a request."""
+        return bool(self._feeds) and self.count_backlog() <= BATCH_MESSAGES
+
     def count_backlog(self) -> int:
         """Return how many messages of this worker's partitions are waiting. Any thread may call this."""
         return sum(feed.count_backlog() for feed in list(self._feeds.values()))

@@ -70,7 +70,10 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
     """Return a client with a timeout of `seconds`. Nothing is sent yet. `options` are passed to httpx."""
     port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
     # The client's own version check prints from a thread; `ensure` checks the version instead.
-    client = AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, check_compatibility=False, **options)
+    options["check_compatibility"] = False
+    # This only keeps the client from searching each request, number by number, for texts to embed. We send none.
+    options["cloud_inference"] = True
+    client = AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, **options)
     client.http.client.add_middleware(_release_stream)
     return client
 

@@ -71,6 +71,8 @@ _LOOKAHEAD_SECONDS = 0.2
 """The time limit of one lookahead, after which the next batch runs."""
 _LOOKAHEAD_PAUSE_SECONDS = 0.2
 """The interval between lookaheads while a batch is being embedded, in seconds."""
+_PREFETCH_SECONDS = 1.0
+"""How long prefetched records are used. Later, the log may have changed."""
 
 Between = Callable[[], Awaitable[None]]
 """A callback between two steps of embedding, which gives lookaheads their turn."""
@@ -108,6 +110,15 @@ class _Text(NamedTuple):
     text: str
 
 
+class _Page(NamedTuple):
+    """All records from the offset `start` to before `end`, and the monotonic time of their read."""
+
+    records: Sequence[FactRecord]
+    start: int
+    end: int
+    read_at: float
+
+
 class Indexer:
     """Indexes one partition; used by one task."""
 
@@ -124,11 +135,13 @@ class Indexer:
         indexed: OnIndexed = lambda *_: None,
         select_messages: SelectMessages | None = None,
         recheck_seconds: float = 0.0,
+        pass_markers: Callable[[int, int], int] = lambda _, offset: offset,
     ) -> None:
         """Facts come from `log`, scopes from `store`; `indexed` is called after each batch.
 
         `recheck_seconds` is the least time between two reads of the index's checkpoint. It must be 0 unless the index
         moves its checkpoint conditionally, because writing to an index that was lost would hide the loss.
+        `pass_markers` is as for a `Projector`.
         """
         self._log = log
         self._store = store
@@ -141,6 +154,8 @@ class Indexer:
         self._select_messages = select_messages
         self._recheck_seconds = recheck_seconds
         self._next_check = 0.0
+        self._pass_markers = pass_markers
+        self._prefetched: _Page | None = None
 
         # The positions in the log: _stored <= _reached <= offset <= the views' checkpoint.
         self.offset = -1
@@ -186,14 +201,28 @@ class Indexer:
             await self._apply_removals(end)
             raise
 
+    async def prefetch(self) -> bool:
+        """Read the next step's records, and return whether there are any. At the log's end, this waits for some."""
+        self._prefetched = self._get_prefetched() or await self._read_page(self.offset, BATCH)
+        return bool(self._prefetched.records)
+
+    def _get_prefetched(self) -> _Page | None:
+        page = self._prefetched
+        is_fresh = page and page.records and time.monotonic() - page.read_at < _PREFETCH_SECONDS
+        return page if page and is_fresh and page.start == self.offset else None
+
     async def _index_batch(self, end: int) -> int:
         """Index the next records before `end`, the offset of the views. Return their number."""
         # 1. Read the records.
-        records, is_at_end = await self._read_records(self.offset, end, BATCH)
+        page = self._get_prefetched()
+        self._prefetched = None
+        if page is None or page.end < end:
+            page = await self._read_page(self.offset, BATCH)
+        available, is_at_end = await self._cut_page(page, end)
         if is_at_end:
             self.offset = end
             self.behind = 0
-        records = take_within(records, _BATCH_CHARACTERS, _estimate_characters)
+        records = take_within(available, _BATCH_CHARACTERS, _estimate_characters)
         if not records:
             return 0
 
@@ -201,9 +230,10 @@ class Indexer:
         started_at = time.monotonic()
         changed_texts, removed_ids = changes(records)
         texts = await self._attach_scopes(changed_texts) if changed_texts else []
-        rechecked = await self._store.read_checkpoint(self._partition)
-        if rechecked is None or rechecked.offset <= records[-1].offset:
-            return 0  # the store was lost between the reads, so a missing row means nothing
+        if changed_texts or removed_ids:
+            rechecked = await self._store.read_checkpoint(self._partition)
+            if rechecked is None or rechecked.offset <= records[-1].offset:
+                return 0  # the store was lost between the reads, so a missing row means nothing
 
         # 3. Embed the texts. Lookaheads meanwhile begin after this batch.
         self._lookahead_offset = max(self._lookahead_offset, records[-1].offset + 1)
@@ -222,17 +252,23 @@ class Indexer:
         self._evict_points_ahead(texts, removed_ids)
         self._indexed(records, time.monotonic() - started_at)
 
+        if len(records) == len(available) and page.end >= end:  # Only markers are left.
+            self.offset = end
         self.behind = end - self.offset
         if self.behind:
             await self._look_ahead(end)
         return len(records)
 
-    async def _read_records(self, start: int, end: int, limit: int) -> tuple[Sequence[FactRecord], bool]:
-        """Return the first records between two offsets, and whether it is certain that there are none."""
-        page = await self._log.facts(self._partition, start, limit)
-        if records := [record for record in page if record.offset < end]:
+    async def _read_page(self, start: int, limit: int) -> _Page:
+        records = await self._log.facts(self._partition, start, limit)
+        end = self._pass_markers(self._partition, records[-1].offset + 1) if records else start
+        return _Page(records, start, end, time.monotonic())
+
+    async def _cut_page(self, page: _Page, end: int) -> tuple[Sequence[FactRecord], bool]:
+        """Return a page's records before an offset, and whether it is certain that there are none."""
+        if records := [record for record in page.records if record.offset < end]:
             return records, False
-        return [], bool(page) or await self._has_only_markers(start, end)
+        return [], bool(page.records) or await self._has_only_markers(page.start, end)
 
     async def _make_points(self, texts: Sequence[_Text]) -> list[Point] | None:
         """Return a batch's points, reusing those of lookaheads. Return None if the embedding budget runs out."""
@@ -306,6 +342,7 @@ class Indexer:
         self._stored = self._reached = stored
         self.offset = self._lookahead_offset = self._removals_offset = stored.offset
         self._ahead.clear()
+        self._prefetched = None
 
     async def _apply_removals(self, end: int) -> None:
         """Apply the removals before `end`, so that no erasure waits for an embedding endpoint or for disk space."""
@@ -341,7 +378,8 @@ class Indexer:
             and len(self._ahead) < _MOST_POINTS_AHEAD
             and time.monotonic() - started_at < _LOOKAHEAD_SECONDS
         ):
-            records, is_at_end = await self._read_records(self._lookahead_offset, end, _LOOKAHEAD_FACTS)
+            page = await self._read_page(self._lookahead_offset, _LOOKAHEAD_FACTS)
+            records, is_at_end = await self._cut_page(page, end)
             if is_at_end:
                 # Skip this range from now on: on Kafka, an empty read leaves a long poll that delays the next batch.
                 self._lookahead_offset = end
@@ -362,7 +400,7 @@ class Indexer:
                 await self._vectors.apply(self._partition, points, (), self._stored)
                 self._ahead |= {point.id: point for point in points}
 
-            self._lookahead_offset = records[-1].offset + 1
+            self._lookahead_offset = min(page.end, end)
 
     async def _choose_priority_texts(self, texts: dict[str, ChangedText]) -> list[_Text]:
         """Return the first few short texts of each owner that are not embedded yet."""

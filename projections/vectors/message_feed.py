@@ -199,6 +199,7 @@ class MessageFeed:
     def hurry(self) -> None:
         """Begin the next batch without waiting for more messages."""
         self._next_batch = 0.0
+        self._backlog.has_grown.set()
 
     def count_backlog(self) -> int:
         """Return how many messages in the log the feed has not passed yet."""
@@ -248,10 +249,13 @@ class MessageFeed:
         elif backlog.queued_to.offset - self._saved_offset > _CHECKPOINT_FACTS:
             await self._save(backlog.queued_to)
         elif not backlog.has_overflowed:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_CHECK_SECONDS):
-                    await backlog.has_grown.wait()
+            await self._wait_for_messages(_CHECK_SECONDS)
         return True
+
+    async def _wait_for_messages(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, _CHECK_SECONDS)):
+                await self._backlog.has_grown.wait()
 
     async def _embed_batch(self) -> None:
         """Embed the first queued messages that the `Indexer` has passed, or wait briefly for a fuller batch."""
@@ -261,7 +265,9 @@ class MessageFeed:
         batch = take_within(ready, _BATCH_BYTES, lambda message: message.size)
         has_room = len(batch) == len(ready) < BATCH_MESSAGES
         if not batch or (has_room and time.monotonic() < self._next_batch):
-            await asyncio.sleep(_POLL_SECONDS)
+            # Nothing signals the indexer's progress, so that is polled.
+            is_all_ready = len(ready) == len(queue) and not self._backlog.has_overflowed
+            await self._wait_for_messages(self._next_batch - time.monotonic() if is_all_ready else _POLL_SECONDS)
             return
 
         self._next_batch = time.monotonic() + _BATCH_INTERVAL_SECONDS

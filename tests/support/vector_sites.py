@@ -40,6 +40,13 @@ class Views(MemoryStore):
         """This store is never lost."""
 
 
+class Log(MemoryLog):
+    """The log as a worker opens it."""
+
+    def pass_markers(self, _partition, offset):
+        return offset
+
+
 class Site:
     """A log and its views, a Qdrant, and the models of a gateway and of a worker."""
 
@@ -47,7 +54,7 @@ class Site:
         self.settings = Settings(
             model="hashing", qdrant="http://q.invalid", topic_prefix=f"{uuid.uuid4().hex}.", **settings
         )
-        self.log, self.views, self.client = MemoryLog(now), Views(), client
+        self.log, self.views, self.client = Log(now), Views(), client
         self.sequencer = SequencerLoop(self.log, lambda: MemorySnapshot(KEY), Rules(), 0, 1)
         self.projector = Projector(self.log, self.views)
         self.gateway_model, self.worker_model = Model(), Model()
