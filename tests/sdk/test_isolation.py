@@ -57,6 +57,7 @@ def _owned(owner: Party) -> dict[str, str]:
     owner.v2.post(events, {"body": {"content": "the oak"}, "emitter": {"type": "user", "id": "ann"}})
     memory = owner.v1.post("/v1/memories", MEMORY).json()
     message = owner.v1.post("/v1/messages", MESSAGE).json()
+    owner.v1.post("/events", {"user": "i", "session": "g", "type": "found", "body": {"where": "the oak"}})
     owner.v1.patch("/v1/admin/retentionConfig", {"messageDays": 123})
     return {
         "space": space["memorySpaceId"],
@@ -81,7 +82,7 @@ def _state(party: Party, ids: dict[str, str]) -> list[Any]:
     session = f"{space}sessions/{ids['session']}/"
     found = [party.v2.get(path).json() for path in (space, f"{space}sessions/", session, f"{session}events/")]
     lists = ("/v1/memories?$count=true", "/v1/messages?$count=true", "/v1/admin/retentionConfig")
-    found += [party.v1.get(path).json() for path in lists]
+    found += [party.v1.get(path).json() for path in (*lists, "/events?user=i&session=g")]
     return [*found, party.v1.post("/v1/memories/search", SEARCH).json()]
 
 
@@ -159,6 +160,8 @@ def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party,
         if route == "/people/{user}/import":  # It adds a person of any name: see `test_foreign_credentials`.
             continue
         query = "?conversation=g&agent=a&user=i" if (method, route) == ("DELETE", "/messages/{id}") else ""
+        if (method, route) == ("DELETE", "/events/{sequence}"):
+            query = "?user=i&session=g"
         foreign = stranger.send(method, _path(route, ids) + query, body)
         unknown = stranger.send(method, _path(route, never) + query, body)
         assert (foreign.status_code, unknown.status_code) == (404, 404), (method, route)
@@ -206,6 +209,12 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
         made = stranger.v1.post(path, {**body, "content": "mine"}).json()
         assert [item["id"] for item in stranger.v1.get(path).json()["value"]] == [made["id"]]
         routes.remove(("POST", path))
+    assert [stranger.v1.get(path).json()["items"] for path in ("/sessions?user=i", "/events?user=i&session=g")] == [
+        [],
+        [],
+    ]
+    assert stranger.v1.post("/events", {"user": "i", "session": "g", "type": "mine"}).json()["sequence"] == 0
+    routes -= {("GET", "/sessions"), ("GET", "/events"), ("POST", "/events")}
     tool = {"name": "list_memories", "arguments": {}}
     spoken = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool}
     listed = stranger.v1.post("/mcp?user=i&agent=a", spoken).json()["result"]["structuredContent"]

@@ -38,6 +38,7 @@ def make_data(send, user, text):
     space, session = open_session(send, user)
     event = {"body": {"content": text}, "emitter": {"type": "agent"}}
     expect(send("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", event))
+    expect(send("POST", "/events", {"session": "chat", "type": "said", "body": {"text": text}}))
     return {"memory": memory, "question": question["id"], "message": answer["id"], "space": space, "session": session}
 
 
@@ -146,9 +147,10 @@ class World:
             things = ["memory", "message", "session", "space"]
             yield from self._write_documents(form._replace(example={"agentID": "", "invokerID": ""}))
             form = form._replace(example={"id": ""})
+        names = {"session": "chat"} if form.group == "actions" else {}  # These routes take a name, not an id.
         for thing in things:
             kind = thing if "id" in form.example else "owner"
-            documents = Documents(form, self.own | {"id": self.own.get(thing, "0"), "kind": kind})
+            documents = Documents(form, self.own | names | {"id": self.own.get(thing, "0"), "kind": kind})
             yield documents.list_planted(), documents.make()
 
     def _write_uploads(self):
