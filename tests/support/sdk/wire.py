@@ -26,6 +26,7 @@ Connect = Callable[..., RESTClientObject]
 """Makes the DataRobot SDK speak for a user: `(tenant, user="ann", **options)`."""
 
 NATIVE = ("/memories", "/conversations", "/people", "/mcp", "/messages", "/context", "/undo", "/forget", "/index")
+NATIVE += ("/events", "/sessions")
 """How the paths of the native face begin, whose errors are problems (RFC 9457)."""
 RETRIED = {413, 429, 502, 503, 504}
 """Statuses that the DataRobot SDK repeats ten times, POST included."""
