@@ -46,7 +46,9 @@ def drop_new_fields(read, released):
 @pytest.mark.parametrize("commit", [LAST_RELEASE, "f97b024b"])
 def test_the_stories_of_the_laws_read_the_same_and_verify(commit, tmp_path):
     source = unpack_release(commit, tmp_path / "release")
-    unpack_release(LAST_RELEASE, source, ["tests/support"])
+    if commit == "f97b024b":  # 0.6.0 is older than the laws, and plays those of 0.7.0.
+        commit = "3dc87f58"
+    unpack_release(commit, source, ["tests/support"])
     run_python(source, play_laws.__file__, tmp_path)
 
     readings = {path.with_suffix(""): json.loads(path.read_text()) for path in sorted(tmp_path.glob("*.json"))}
