@@ -1,0 +1,12 @@
+"""What each command must declare on its class."""
+
+import pytest
+
+from mnemolog.domain.catalogue import COMMANDS
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize("attribute", ["DELETES", "ADDS", "OPENS"])
+def test_every_command_declares_its_effects(attribute):
+    assert [kind.__name__ for kind in COMMANDS.values() if attribute not in vars(kind)] == []
