@@ -9,7 +9,7 @@ import pytest
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client.importer import ExportedMemory, import_items, read_exports
-from mnemolog.client.importer.readers.handbook import parse_page, read_units
+from mnemolog.client.importer.readers.handbook import parse_page
 from mnemolog.domain.sharing import SHARING_IS_OFF
 
 pytestmark = pytest.mark.unit
@@ -20,7 +20,7 @@ PAGE = f"---\ntitle: Shop\n---\n# Refunds\n\n{CONDITIONS}\n\n## Limits\n\n| City
 
 
 def read(page):
-    return [unit.text for unit in read_units(page.split("\n"))]
+    return [unit.text for unit in parse_page(page.split("\n")).units]
 
 
 @pytest.mark.parametrize(
