@@ -71,7 +71,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         try:
             return await super().execute(command)
         except Conflict:
-            message = "somebody else has written there meanwhile, and nothing has changed: view it before you retry"
+            message = "the file has changed since you viewed it, so your edit was not applied; view it before you retry"
             raise ToolError(message) from None
         except MnemologError as error:
             raise ToolError(str(error)) from error

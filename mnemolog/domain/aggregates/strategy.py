@@ -43,7 +43,7 @@ class Trigger(BaseModel):
     @model_validator(mode="after")
     def _require_exactly_one(self) -> Self:
         if len(self.model_dump(exclude_none=True)) != 1:
-            message = "a trigger has exactly one of ttl, eventCount, tokenCount, idle, never"
+            message = "a trigger must have exactly one of ttl, eventCount, tokenCount, idle, never"
             raise ValueError(message)
         return self
 

@@ -176,7 +176,7 @@ class RestoringWorld(World):
             if describe_standing(row) != describe_standing(final[identifier]):
                 assert row.get("retired"), identifier
                 assert has_rival(row, restored.values()), identifier
-                assert any(identifier in line and "has its key" in line for line in warnings), identifier
+                assert any(identifier in line and "has the same key" in line for line in warnings), identifier
             writes = [fact.payload for fact in histories[identifier] if is_write(fact)]
             known = [fact.payload.content for fact in backed_up[identifier] if is_write(fact)]
             if writes and getattr(writes[-1], "undo", None) and writes[-1].content in known:

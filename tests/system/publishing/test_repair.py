@@ -138,7 +138,7 @@ def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluste
         ("--events --tenant acme", "needs --tenant and --source"),
         ("--events --source agent/shop", "needs --tenant and --source"),
         ("--tenant acme", "add --events"),
-        ("--events --tenant acme --source operator/publish", "does not begin with"),
+        ("--events --tenant acme --source operator/publish", "must not begin with"),
         ("--events --tenant bank --source agent/shop", "must sign"),
         ("--events --tenant bank/branch --source agent/shop", "must sign"),
     ],

@@ -105,7 +105,7 @@ def test_an_edit_after_a_concurrent_write_is_rejected(
             return found
 
         monkeypatch.setattr(inner, "_find_file", late)
-        with pytest.raises(ToolError, match="meanwhile"):
+        with pytest.raises(ToolError, match="has changed since"):
             tool.call({"command": "insert", "path": TEA, "insert_line": 0, "insert_text": "x"})
         assert [one.text for one in memory.list(user="ann")] == ["Ann likes coffee."]
 
