@@ -16,9 +16,10 @@ _COUNTS = ("memories", "messages", "spaces", "sessions", "events", "kept")
 
 @dataclass(slots=True)
 class Imported:
-    """How much of a person's export was new. `kept` things differ from it, because they were changed or erased here.
+    """How much of a person's export was new. `kept` things differ from it, and stay as they are here, even erased.
 
-    `problems` name what was left out, such as a legal hold that the caller may not place.
+    `problems` name what was left out, such as a legal hold that the caller may not place, a session whose name is
+    taken, or events whose sequence ids have other events or versions here.
     """
 
     memories: int = 0

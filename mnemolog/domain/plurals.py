@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import groupby
+
 
 def format_count(count: int, noun: str) -> str:
     """Return a count with its noun, such as `1 memory` or `1,200 memories`. The noun is singular and regular."""
@@ -19,3 +22,9 @@ def make_singular(category: str) -> str:
     if category.endswith("ies"):
         return category.removesuffix("ies") + "y"
     return category.removesuffix("s")
+
+
+def format_ranges(numbers: Sequence[int]) -> str:
+    """Format ascending numbers as in "1, 4 to 7"."""
+    runs = ([number for _, number in run] for _, run in groupby(enumerate(numbers), lambda pair: pair[1] - pair[0]))
+    return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)

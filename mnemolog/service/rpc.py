@@ -38,7 +38,7 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
         )
     else:
         try:
-            fields = parse_json_object(arguments)
+            fields = parse_json_object(arguments, operation)
             if USER_ARGUMENT in fields:
                 ctx.narrow(fields.pop(USER_ARGUMENT))
             return RpcReply(200, dump_result(await services.call(ctx, operation, fields)))

@@ -33,20 +33,20 @@ class _Line(NamedTuple):
 
 def print_transcript(rows: Sequence[Json], erased: Sequence[Json], as_of: int) -> None:
     """Print the memories, messages and events among the rows, and then the erased items. `as_of` is in µs."""
-    if lines := list(_list_lines(rows, as_of)):
+    session_names = {row["id"]: row["deduplication_key"] for row in rows if row.get("named")}
+    if lines := list(_list_lines(rows, session_names, as_of)):
         table(_COLUMNS, lines)
     else:
         sys.stdout.write("No memories, messages or events are left from that time.\n")
 
-    if erasures := dict.fromkeys(map(_describe_erased, erased)):
+    if erasures := dict.fromkeys(_describe_erased(lost, session_names) for lost in erased):
         sys.stdout.write("\nErased since:\n")
         sys.stdout.writelines(f"  {strip_controls(erasure)}\n" for erasure in erasures)
-    sys.stdout.write("\nAdd --json for ids, metadata, spaces and tokens.\n")
+    sys.stdout.write("\nAdd --json for ids, metadata, spaces and tokens. An earlier --as-of lists earlier erasures.\n")
 
 
-def _list_lines(rows: Sequence[Json], as_of: int) -> Iterator[_Line]:
+def _list_lines(rows: Sequence[Json], session_names: Mapping[str, str], as_of: int) -> Iterator[_Line]:
     """Yield the lines of all entries, oldest first."""
-    session_names = {row["id"]: row["deduplication_key"] for row in rows if row.get("named")}
     has_several_agents = len({row["agent"] for row in rows if row["kind"] in {"memory", "message"}}) > 1
 
     entries = [row for row in rows if row["kind"] in {"memory", "message", "event"}]
@@ -61,10 +61,15 @@ def _list_lines(rows: Sequence[Json], as_of: int) -> Iterator[_Line]:
 
 
 def _lay_out_event(row: Json, session_names: Mapping[str, str]) -> Iterator[_Line]:
-    session = session_names.get(row["session"], row["session"])
+    place = _name_event(row["session"], row["sequence"], session_names)
     emitter = row["emitter"].get("id") or row["emitter"]["type"]
     body = canonical_json.text(row["body"]) if row["body"] else ""
-    return _lay_out(row, f"session {session}", [(emitter, f"{row['type']} {body}")])
+    times = {"created": row.get("stored", row["created"]), "updated": row["created"]}  # as in a memory's row
+    return _lay_out(row | times, place, [(emitter, f"{row['type']} {body}")])
+
+
+def _name_event(session: str, sequence: int | str, session_names: Mapping[str, str]) -> str:
+    return f"session {session_names.get(session, session)}, event {sequence}"
 
 
 def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> Iterator[_Line]:
@@ -79,8 +84,8 @@ def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> It
     yield lines[0]._replace(time=_format_time(time), place=place)
     yield from lines[1:]
 
-    if time != row["created"]:  # An update of an event also sets its `created`.
-        yield _Line(_format_time(row["created"]), "  (last stored)" if row["kind"] == "event" else "  (stored)")
+    if time != row["created"]:
+        yield _Line(_format_time(row["created"]), "  (stored)")
     if row.get("updated", row["created"]) != row["created"]:
         yield _Line(_format_time(row["updated"]), "  (last changed)")
     if row.get("withdrawn"):
@@ -112,10 +117,13 @@ def _list_utterances(message: Json) -> list[tuple[str, str]]:
     return [(speaker, message["content"]), *calls]
 
 
-def _describe_erased(lost: Json) -> str:
+def _describe_erased(lost: Json, session_names: Mapping[str, str]) -> str:
     kind, identifier = identify_lost(lost["stream"], lost["subject"])
+    session, _, sequence = identifier.partition("/")
+    item = _name_event(session, sequence, session_names) if kind == "event" else f"{kind} {identifier}"
+
     erasure = lost["erased"]
-    parts = [f"{_format_time(erasure['time'])} {kind} {identifier}, by {erasure['actor']}"]
+    parts = [f"{_format_time(erasure['time'])} {item}, by {erasure['actor']}"]
     if not lost["sure"]:
         parts.append("may have been written later")
     if not lost["ownerKnown"]:

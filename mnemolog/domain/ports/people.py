@@ -46,6 +46,9 @@ class Participation(NamedTuple):
     own: bool
     said: tuple[int, ...]
     created: int
+    name: str | None = None
+    events: int | None = None
+    """The number of all its events. Only the person's own named sessions have this, and a `name`."""
 
 
 class CredentialOf(NamedTuple):

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from mnemolog.domain.plurals import make_singular
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.sweeper import RetentionReport
 
@@ -59,7 +60,12 @@ def _make_rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
 
 
 def _format_counts(rows: Iterable[dict[str, Any]]) -> str:
-    return ", ".join(f"{row['count']} {row['category']} of {row['tenant']}" for row in rows)
+    return ", ".join(map(_format_count, rows))
+
+
+def _format_count(row: dict[str, Any]) -> str:
+    noun = make_singular(row["category"]) if row["count"] == 1 else row["category"]
+    return f"{row['count']} {noun} of {row['tenant']}"
 
 
 def _hash(line: bytes) -> str:
@@ -69,7 +75,7 @@ def _hash(line: bytes) -> str:
 def report_nights(path: Path, *, as_json: bool) -> int:
     """Print what was deleted each night; return 1 if the chain is broken or there is no report."""
     previous_hash = _FIRST_HASH
-    broken = False
+    broken = has_kept = False
     lines = path.read_bytes().splitlines() if path.exists() else []
     for line in lines:
         try:
@@ -92,8 +98,14 @@ def report_nights(path: Path, *, as_json: bool) -> int:
             summary = deleted or ("nothing" if not_deleted else "nothing was due")
             if not_deleted:
                 summary += f"; not deleted: {not_deleted}"
+                has_kept = True
             sys.stdout.write(f"{entry.get('night', '?')[:16]}  {summary}\n")
 
+    if has_kept:
+        sys.stderr.write(
+            "what was not deleted was under a legal hold, or else already gone or no longer due; "
+            "`mnemolog retention sweep --dry-run` counts what holds keep now\n"
+        )
     if not lines:
         sys.stderr.write("no nightly sweep has run yet\n")
     return int(broken or not lines)

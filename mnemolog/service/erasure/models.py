@@ -6,7 +6,10 @@ from mnemolog.service.models import ResultModel
 
 
 class ErasureCounts(ResultModel):
-    """Counts: agents with a person's data, spaces, sessions outside these, events in others' sessions, credentials."""
+    """Counts: agents with a person's data, spaces, sessions outside these, events in others' sessions, credentials.
+
+    A person's erasure also counts their named sessions, and the events in those.
+    """
 
     agents: int = 0
     spaces: int = 0

@@ -33,7 +33,7 @@ class ImportRequest(RequestModel):
 
 
 class Imported(ResultModel):
-    """The counts of added items. `kept` items differ from the export, because they were changed or erased here.
+    """The counts of added items. `kept` items differ from the export, and stay as they are here.
 
     `problems` lists the items that could not be stored. Send `taken_back` in the request with the next part.
     """

@@ -36,6 +36,12 @@ def data(tmp_path_factory):
         chat.rename("Moving")
         memory.session("van", user="ida", agent="shop").add("van.booked", {"to": "Tromsø"}, created=THEN)
         memory.add_many([{"text": f"Rows {number} km."} for number in range(20)], user="dan")
+
+        job = memory.session("job", user="eve", agent="coder")
+        for kind in ("test", "remove", "submit"):
+            job.add(kind)
+        job.update(0, type="pass")
+        job.delete_event(1)
     return path
 
 
@@ -73,8 +79,8 @@ def test_a_terminal_gets_time_place_speaker_and_text(read):
         "NOW (stored)",
         "2024-03-15 12:00:00 conversation move user Book a van.",
         "NOW (stored)",
-        '2024-03-15 12:00:00 session van shop van.booked {"to":"Tromsø"}',
-        "NOW (last stored)",
+        '2024-03-15 12:00:00 session van, event 0 shop van.booked {"to":"Tromsø"}',
+        "NOW (stored)",
         "NOW retired memory assistant Owns a car.",
         'NOW conversation move tool call book({"van":1})',
         "NOW conversation move user [bold]Hi[/bold]\N{REPLACEMENT CHARACTER}[2J",
@@ -87,6 +93,24 @@ def test_a_terminal_gets_what_was_erased(read):
     output = read(*REPLAY, "--as-of", "0:1")
     assert re.search(r"Erased since:\n  \S+ \S+ memory \S+, by anonymous", output)
     assert "The code" not in output
+
+
+def test_a_pipe_keeps_an_updated_event_in_its_place(run):
+    output = run("audit", "replay", "--user", "eve").out
+    assert re.findall(r'(?m)^event +(\d).*"sequence":(\d)', output) == [("0", "0"), ("2", "2")]
+
+
+def test_a_terminal_names_changed_and_erased_events(read):
+    replay = ("audit", "replay", "--user", "eve")
+    assert re.findall(r"event \d|\([a-z ]+\)", read(*replay)) == ["event 0", "(last changed)", "event 2"]
+
+    rows = map(json.loads, read(*replay, "--json").splitlines())
+    (submitted,) = (row["created"] for row in rows if row.get("type") == "submit")
+    assert "session job, event 1, by anonymous" in read(*replay, "--as-of", submitted)
+
+
+def test_a_replay_of_one_agent_says_that_it_has_no_events(run):
+    assert "omit it to see events" in run("audit", "replay", "--user", "eve", "--agent", "coder").err
 
 
 def test_a_pipe_gets_the_dates_of_a_backfill(run):

@@ -37,16 +37,17 @@ def test_each_night_is_reported_and_tampering_is_detected(tmp_path: Path, capsys
 
 
 def test_the_nightly_report_lists_what_a_legal_hold_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The report names what was due and not deleted."""
     path = tmp_path / "nights"
     NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}, {("acme", "memories"): 18}))
     NightlyReport(path).add(
-        NOON + DAY, NOON + DAY + 5, RetentionReport({("acme", "messages"): 2}, {("acme", "memories"): 18})
+        NOON + DAY, NOON + DAY + 5, RetentionReport({("acme", "messages"): 1}, {("acme", "memories"): 18})
     )
     assert report_nights(path, as_json=False) == 0
-    first, second = capsys.readouterr().out.splitlines()
+    output = capsys.readouterr()
+    first, second = output.out.splitlines()
+    assert "legal hold" in output.err
     assert first.endswith("nothing; not deleted: 18 memories of acme")
-    assert second.endswith("2 messages of acme; not deleted: 18 memories of acme")
+    assert second.endswith("1 message of acme; not deleted: 18 memories of acme")
 
 
 def test_a_night_on_a_full_disk_is_not_taken_for_tampering(tmp_path: Path) -> None:
