@@ -96,13 +96,13 @@ def test_example(engine, called, name):
 @pytest.mark.parametrize("state", STATES, ids=lambda state: state.replace("@", " "))  # xdist puts groups behind an @
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_pairs_of_a_state(engine, setting, state):
-    require_no_breach(engine.play(list_pairs([state], OPERATIONS, setting)))
+    require_no_breach(engine.play(list_pairs([state], OPERATIONS, setting), replays_all=False))
 
 
 @pytest.mark.parametrize("event", WORLD)
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_pairs_of_an_event(engine, setting, event):
-    require_no_breach(engine.play(list_pairs(STATES, [event], setting)))
+    require_no_breach(engine.play(list_pairs(STATES, [event], setting), replays_all=False))
 
 
 def test_statements_end_with_their_messages(learner_url, exported_models, monkeypatch):
@@ -168,6 +168,7 @@ def test_every_limit_is_still_met(engine):
         (Law.EFFECT, "a=written; b=delete memory@a", "delete", client.Memory.retire),
         (Law.REVERSE, "a=written; b=retire and restore@a", "restore", client.Memory.history),
         (Law.AGREE, "a=written", "search", lambda *_, **__: []),
+        (Law.AGREE, "a=written", "replay", lambda *_, **__: client.Replay([], [], [], [], [])),
         (Law.COPY, "a=written; b=move", "import_person", lambda *_, **__: None),
         (Law.REPEAT, "a=written", "add", lambda memory, text, user, **_: memory.add_many([{"text": text}], user=user)),
     ],

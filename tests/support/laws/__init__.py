@@ -11,6 +11,7 @@ breach. So a row says only what its user means, and meets all other features wit
     oracle     the laws, and what a row may promise; begin here
     rows       what can happen
     readers    who looks afterwards
+    replays    who looks back
     stories    which rows meet
     limits     the breaches that are accepted
     engine     plays and shrinks stories, and knows no feature

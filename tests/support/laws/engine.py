@@ -15,6 +15,7 @@ from typing import NamedTuple
 from mnemolog.client import Conflict, MnemologError, NotFound
 from tests.support.laws.oracle import Law, Place
 from tests.support.laws.readers import READERS, read_all
+from tests.support.laws.replays import Replays
 from tests.support.laws.rows import ROWS, WORLD
 from tests.support.laws.steps import Breach, Step, Steps
 from tests.support.laws.stores import Store
@@ -37,10 +38,11 @@ class Engine:
         """By the steps that have led there, without the skipped ones."""
         self._open_store = open_store
         self._ended: dict[Steps, Story] = {}
+        self._replays: dict[Story, Replays] = defaultdict(Replays)
         self._names = (f"user{number}" for number in itertools.count())
 
-    def play(self, stories: Iterable[Steps]) -> list[Breach]:
-        """Return the breaches of these stories, each once."""
+    def play(self, stories: Iterable[Steps], *, replays_all: bool = True) -> list[Breach]:
+        """Return the breaches of these stories, each once. With `replays_all`, each ends with a thorough replay."""
         by_events = defaultdict(list)
         for steps in stories:
             by_events[tuple(step.row for step in steps if step.row in WORLD)].append(steps)
@@ -49,7 +51,8 @@ class Engine:
         for group in by_events.values():
             with self._open_store() as store:
                 self._ended.clear()
-                plays = [self._play_story(store, steps, breaches) for steps in group]
+                self._replays.clear()
+                plays = [self._play_story(store, steps, breaches, replays_all=replays_all) for steps in group]
                 for event, *_ in itertools.zip_longest(*plays):
                     event()
         return list(dict.fromkeys(breaches))
@@ -63,7 +66,9 @@ class Engine:
                     breach = other
         return breach
 
-    def _play_story(self, store: Store, steps: Steps, breaches: list[Breach]) -> Iterator[Callable[[], None]]:
+    def _play_story(
+        self, store: Store, steps: Steps, breaches: list[Breach], *, replays_all: bool
+    ) -> Iterator[Callable[[], None]]:
         """Play the steps, and add to `breaches`. Yield each world event, and go on when it has happened."""
         beginnings = (steps[:count] for count in range(len(steps), 0, -1))
         played = next((beginning for beginning in beginnings if beginning in self._ended), ())
@@ -79,9 +84,13 @@ class Engine:
 
             played = (*played, step)
             story.rows[step.label] = step.row
+            self._replays[story].record(story)
             if played not in self.outcomes:
+                # Replays come first, because some readers store turns.
+                faults = self._replays[story].judge(story, is_thorough=replays_all and step == steps[-1])
                 shown = read_all(story)
                 found = [Breach(played, *failure)] if failure else _judge(story, played, shown)
+                found += [Breach(played, Law.AGREE, fault) for fault in faults]
                 self.outcomes[played] = Outcome(shown, found)
 
             outcome = self.outcomes[played]
