@@ -104,6 +104,16 @@ def test_a_random_person_moves_whole(open_place, language_model, monkeypatch, se
         assert_same(new.memory.export(user=name), old.memory.export(user="ann"))
 
 
+def test_a_server_imports_the_deepest_body_that_it_has_accepted(open_place):
+    memory, body = open_place().memory, {}
+    for _ in range(98):
+        body = {"a": body}
+    memory.session("deep", user="ann").add("note", body)
+
+    memory.import_person(memory.export(user="ann"), user="anna")
+    assert [event.body for event in memory.session("deep", user="anna").events()] == [body]
+
+
 def test_a_newer_export_completes_an_older_one(open_place):
     old, life = live(open_place, 100, steps=20)
     new = open_place()
