@@ -28,7 +28,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from bench.rounds import Cost, run_rounds
 from deploy.stack.kafka import Broker
 from deploy.stack.redis import Redis
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.schema import DEFAULT_AGENT, dump_given
 from mnemolog.domain.values.topics import INBOX, OUTCOMES

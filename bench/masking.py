@@ -4,7 +4,7 @@
 
 SETTINGS is a folder of public `.env.example` files, and TRANSCRIPTS one of Claude Code's transcripts. The files of each
 are sorted by name, and every second one is kept for checking. To measure another checkout's masking, run this file with
-that checkout in PYTHONPATH.
+that checkout in PYTHONPATH. Up to 0.8.0, the module to import is `mnemolog.domain.masking`.
 
 The manual's figures are from the `.env.example` at the top of 28 repositories on GitHub, such as documenso/documenso,
 firefly-iii/firefly-iii and sahat/hackathon-starter, each saved as `OWNER+NAME`. The transcripts are the longest of each
@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.text.masking import mask_secrets
 
 Mask = Callable[[str], str]
 _LINE = re.compile(r"^(?:# ?)?(?:export )?(([A-Z][A-Z0-9_]+)=.*)", re.MULTILINE)

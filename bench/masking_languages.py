@@ -3,7 +3,7 @@
     python -m bench.masking_languages DJANGO_WHEEL [--show]
 
 The texts are the translations in Django's wheel (`pip download --no-deps django`), which its community wrote. The
-manual's figures are from version 5.2.20. To measure another checkout, run this file with that checkout in PYTHONPATH.
+manual's figures are from version 5.2.20. To measure another checkout, see `masking.py`.
 
 1. Each language's labels for a password, an old one and a new one get a made-up password in ASCII, and one in the
    letters of that language. It is missed if its digits are left.
@@ -20,7 +20,7 @@ import zipfile
 from collections import defaultdict
 from pathlib import Path
 
-from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.text.masking import mask_secrets
 
 _LANGUAGES = "ar de es fr hi it ja ko nl pl pt pt_BR ru th tr vi zh_Hans zh_Hant".split()  # noqa: SIM905 -- shorter
 _LABELS = ("Password", "Old password", "New password")

@@ -25,7 +25,7 @@ import httpx2
 
 from bench.chat import read_cpu_seconds
 from mnemolog import Memory
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 from mnemolog.http_client import create_client
 from mnemolog.process.server_process import ServerProcess, run_json
 

@@ -19,7 +19,7 @@ from urllib.parse import quote
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import SigningKey, instant, read_grant, renewal_message, signed_headers
-from mnemolog.domain.text_files import json_of
+from mnemolog.domain.text.text_files import json_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.producers.errors import Invalid, NotAllowed, Unavailable

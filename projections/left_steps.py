@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
-from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import read_calls
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.steps import read_calls
 from mnemolog.projections.owner_paging import gather
 
 _Row = Mapping[str, Any]

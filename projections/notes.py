@@ -1,4 +1,4 @@
-"""Find the notes (see `domain/bookkeeping.py`) among the messages, so that counts and lists can leave them out.
+"""Find the notes (see `domain/chat/bookkeeping.py`) among the messages, so that counts and lists can leave them out.
 
 Notes are in all indexes of messages, by which they are exported and erased. Each owner's notes are also in indexes of
 their own, so that they are counted without reading a row.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from mnemolog.domain.bookkeeping import HIDDEN_CONVERSATIONS, NOTE_MARKS
+from mnemolog.domain.chat.bookkeeping import HIDDEN_CONVERSATIONS, NOTE_MARKS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values import conditions

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from mnemolog.domain.transcript import find_pending, get_pending_batch
+from mnemolog.domain.chat.transcript import find_pending, get_pending_batch
 
 _FIRST_ROWS, _PAGE_ROWS = 2, 100
 """The reply usually follows at once. The search ends a page after the last message of the same batch."""

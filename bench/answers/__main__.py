@@ -104,7 +104,7 @@ def list_tools(run: Run) -> list[Record]:
     if run.system != "tool":
         return []
 
-    from mnemolog.domain.look_ups import describe_tools  # The other runs also work with earlier releases.
+    from mnemolog.domain.chat.look_ups import describe_tools  # The other runs also work with earlier releases.
 
     return describe_tools("chat_completions")
 

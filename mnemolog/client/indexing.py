@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from mnemolog.client.models import Json
 from mnemolog.client.requests import ClientRequest, Name, make_request
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 
 OnIndexed = Callable[[int, int], None]

@@ -39,7 +39,7 @@ def list_requests(
     Raises Invalid before the first request if the export is damaged.
     """
     # Most programs never import, and need not load the rules of the log.
-    from mnemolog.domain.export_parts import read_export, split_export
+    from mnemolog.domain.copies.export_parts import read_export, split_export
 
     try:
         whole_export = read_export(export)

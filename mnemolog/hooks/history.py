@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mnemolog.domain.speech import NEEDS_REPLY
-from mnemolog.domain.transcript import PENDING
+from mnemolog.domain.chat.speech import NEEDS_REPLY
+from mnemolog.domain.chat.transcript import PENDING
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.state import HookState, TurnState, name_pending_batch
 from mnemolog.hooks.transcript import Origin, PromptStep, Transcript

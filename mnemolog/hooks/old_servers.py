@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mnemolog.domain.speech import ABOUT_RULES, NEEDS_REPLY
-from mnemolog.domain.transcript import PENDING
+from mnemolog.domain.chat.speech import ABOUT_RULES, NEEDS_REPLY
+from mnemolog.domain.chat.transcript import PENDING
 from mnemolog.hooks.caller import Refused
 
 

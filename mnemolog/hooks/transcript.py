@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mnemolog.domain.coding_agents import extract_typed
+from mnemolog.domain.chat.coding_agents import extract_typed
 
 Row = dict[str, Any]
 StepId = str | int

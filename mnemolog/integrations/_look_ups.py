@@ -12,7 +12,7 @@ from typing import Any
 
 from mnemolog.client import AsyncMemory, Context, NotFound, recall
 from mnemolog.client.requests import make_request
-from mnemolog.domain import look_ups
+from mnemolog.domain.chat import look_ups
 
 SCHEMA: dict[str, Any] = look_ups.describe_tools("responses")[0]["parameters"]
 _IMPOSSIBLE = Context(look_ups.GIVEN_FULL, [], 0, 0)

@@ -17,8 +17,8 @@ from pydantic_core import to_jsonable_python
 
 from mnemolog.client import AsyncMemory, Entry, Invalid, Memory, NotFound
 from mnemolog.client.asynchronous import borrow_memory
-from mnemolog.domain.model_apis.calls import format_call
-from mnemolog.domain.model_apis.results import measure_json
+from mnemolog.domain.chat.model_apis.calls import format_call
+from mnemolog.domain.chat.model_apis.results import measure_json
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 import httpx2
 
 from mnemolog import http_client
-from mnemolog.domain.model_apis import finish_reasons
+from mnemolog.domain.chat.model_apis import finish_reasons
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.schema import Json
 

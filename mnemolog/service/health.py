@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Mapping
 
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text

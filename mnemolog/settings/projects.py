@@ -9,7 +9,7 @@ import hashlib
 import os
 from pathlib import Path, PurePath
 
-from mnemolog.domain.coding_agents import PROJECT_PREFIX
+from mnemolog.domain.chat.coding_agents import PROJECT_PREFIX
 from mnemolog.files import make_private_folder
 from mnemolog.settings.user_folders import locate_user_folder
 

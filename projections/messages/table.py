@@ -13,10 +13,10 @@ from operator import itemgetter
 import numpy as np
 from numpy.typing import NDArray
 
+from mnemolog.domain.chat.speech import extract_speech
+from mnemolog.domain.chat.steps import is_step
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Row
-from mnemolog.domain.speech import extract_speech
-from mnemolog.domain.steps import is_step
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.words.blocks import Fields
 from mnemolog.projections.words.metadata import Metadata, abridge_metadata, names_any_key

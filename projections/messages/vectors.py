@@ -12,8 +12,8 @@ from typing import NamedTuple, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from mnemolog.domain.chat.speech import extract_speech
 from mnemolog.domain.ports.storage import Point, Row, Scope, Span, embedded_part
-from mnemolog.domain.speech import extract_speech
 from mnemolog.projections.messages.table import Mask, MessageTable, Places, label_text
 from mnemolog.projections.words.scoring import Scores
 

@@ -15,7 +15,7 @@ import time
 
 from redis.exceptions import ResponseError
 
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script
 from mnemolog.projections.redis_store.kvrocks import require_safe_settings

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
-from mnemolog.domain.plurals import format_count
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.storage import (
     LEAST_COSINE_ACROSS_PRECISIONS,
@@ -25,6 +24,7 @@ from mnemolog.domain.ports.storage import (
     Vectors,
     embedded_part,
 )
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.projections.embedding.encoding import TextRefused
 from mnemolog.projections.vectors.indexer import Indexer, changes
 from mnemolog.projections.views import keys

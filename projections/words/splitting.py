@@ -13,7 +13,7 @@ import re
 import unicodedata
 from functools import cache
 
-from mnemolog.domain.normal_forms import SPACE, iterate_slices, normalize_unicode
+from mnemolog.domain.text.normal_forms import SPACE, iterate_slices, normalize_unicode
 
 HAN = "\u3400-\u4dbf\u4e00-\u9fff"
 """The Chinese characters, for a class in a regular expression."""

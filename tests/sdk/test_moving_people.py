@@ -13,7 +13,7 @@ import pytest
 
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotAllowed, NotFound
 from mnemolog.client.person_import import Imported
-from mnemolog.domain import export_parts
+from mnemolog.domain.copies import export_parts
 from tests.support.lives import AGENTS, CHATS, Life, assert_same
 from tests.support.sdk.wire import Http, bearer
 

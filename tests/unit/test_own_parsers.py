@@ -15,10 +15,10 @@ import pytest
 
 from mnemolog.audit.transfer import list_file
 from mnemolog.audit.transfer.export import ExportManifest
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.signatures import read_grant
-from mnemolog.domain.text_files import json_of
+from mnemolog.domain.text.text_files import json_of
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.gateway.sap.odata import parse_filter

@@ -34,7 +34,7 @@ RUNS, NIGHTLY_RUNS = 24, 150
 ACCEPTED = {
     r"mnemolog\.(cli\.people:'\\\\d\+ agents|cli\.terminal\.parser:_CHOICE|cluster\.clients:)": "no user's text",
     r"mnemolog\.domain\.aggregates\.space:_URL": "a URL has at most 2,083 characters",
-    r"mnemolog\.domain\.masking\.values(:_ITS_OWN_NAME|\.is_placeholder)": "200 characters are judged",
+    r"mnemolog\.domain\.text\.masking\.values(:_ITS_OWN_NAME|\.is_placeholder)": "200 characters are judged",
     r"mnemolog\.recall\.memories\.handbook:_STEPS": "3,000 characters are searched",
     r"language \d+:about_(person|talk|plans|answer)": "only short questions are matched",
 }
@@ -78,8 +78,8 @@ def test_subjects_are_found_without_being_listed():
     assert {
         "language 0:recent",
         "mnemolog.projections.words.content_words:_FIGURE",
-        "mnemolog.domain.speech.strip_machinery(by_assistant)",
-        "mnemolog.domain.coding_agents.prepare_text()",
+        "mnemolog.domain.chat.speech.strip_machinery(by_assistant)",
+        "mnemolog.domain.chat.coding_agents.prepare_text()",
         "mnemolog.recall.language.passages.find_passage()",
     } <= names
 

@@ -29,7 +29,7 @@ from mnemolog.domain.aggregates.message import (
 from mnemolog.domain.aggregates.retirement import RetireMemory
 from mnemolog.domain.aggregates.state import MemoryState
 from mnemolog.domain.codec import decode_fact
-from mnemolog.domain.revisions import is_overruled
+from mnemolog.domain.copies.revisions import is_overruled
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.schema import Command

@@ -21,9 +21,9 @@ from mnemolog.audit.log_reader import Differences, Facts, pages
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.plurals import format_count
 from mnemolog.domain.ports.audit import StoredIndex, StoredPoint, StoredRow, StoredVectors, StoredViews, digest_members
 from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord

@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from mnemolog.audit.past.state_at import identify_lost
 from mnemolog.cli.terminal.tables import strip_controls, table
-from mnemolog.domain.bookkeeping import is_note
+from mnemolog.domain.chat.bookkeeping import is_note
+from mnemolog.domain.chat.renaming import is_renaming
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.steps import extract_calls
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.renaming import is_renaming
-from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import extract_calls
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import from_text, to_text
 

@@ -9,7 +9,7 @@ import sys
 from mnemolog.cli.operator.audits import open_audit
 from mnemolog.cli.terminal.moments import format_limit, instant
 from mnemolog.cli.terminal.tables import escape_controls
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.audit.models import UsageQuery
 from mnemolog.service.models import parse_request

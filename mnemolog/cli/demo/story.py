@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from mnemolog.client import Memory
 from mnemolog.consumers import Erasure, Tombstone
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Landed, Rejected
 from mnemolog.domain.values.times import to_text

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Any, NamedTuple
 
+from mnemolog.domain.chat.model_apis.results import RESULT_FIELDS
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.model_apis.results import RESULT_FIELDS
-from mnemolog.domain.text_files import check_line, explain_json_error
+from mnemolog.domain.text.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
 
 _COMMENT_PREFIXES = ("#", "//", "```")

@@ -11,9 +11,9 @@ from typing import Any
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, ExportedMessage, Item, Skipped
 from mnemolog.client.importer.times import parse_time
-from mnemolog.domain.coding_agents import parse_rule_order
-from mnemolog.domain.masking import mask_secrets
-from mnemolog.domain.speech import ABOUT_RULES
+from mnemolog.domain.chat.coding_agents import parse_rule_order
+from mnemolog.domain.chat.speech import ABOUT_RULES
+from mnemolog.domain.text.masking import mask_secrets
 
 Fields = Mapping[str, Any]
 ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")

@@ -33,8 +33,8 @@ from mnemolog.client.importer.target import (
     is_changed_here,
 )
 from mnemolog.client.models import Entry
-from mnemolog.domain.page_subjects import SUBJECT
 from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.text.page_subjects import SUBJECT
 
 
 class _Identity(NamedTuple):

@@ -9,7 +9,7 @@ from os.path import commonprefix
 from mnemolog.client.importer.fields import repair_text
 from mnemolog.client.importer.items import Page
 from mnemolog.client.importer.units.unit import Unit
-from mnemolog.domain.page_subjects import name_subject
+from mnemolog.domain.text.page_subjects import name_subject
 
 
 def label_namesakes(units: Mapping[Page, Sequence[Unit]]) -> dict[Page, str]:

@@ -16,8 +16,8 @@ from typing import IO
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, OwnerHint, Problem
 from mnemolog.client.importer.person import ExportedPerson
-from mnemolog.domain.plurals import format_count
 from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.text.plurals import format_count
 
 _SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100

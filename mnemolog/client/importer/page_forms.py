@@ -32,7 +32,7 @@ from mnemolog.client.importer.stored_units import (
 )
 from mnemolog.client.importer.units.unit import Unit
 from mnemolog.client.models import Entry
-from mnemolog.domain.page_subjects import name_subject
+from mnemolog.domain.text.page_subjects import name_subject
 
 PageUnits = dict[Page, dict[str, Unit]]
 """The units of each page, by their keys."""

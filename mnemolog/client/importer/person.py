@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from mnemolog.domain.export_format import PersonExport
+from mnemolog.domain.copies.export_format import PersonExport
 
 
 @dataclass(frozen=True, slots=True)

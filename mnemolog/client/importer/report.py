@@ -7,7 +7,7 @@ from os.path import commonprefix
 from pathlib import PurePath
 
 from mnemolog.client.importer.items import Project, Skipped
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 
 MAX_LISTED = 100
 _LISTED_FILES = 3

@@ -19,7 +19,7 @@ from mnemolog.client.importer.markup.comments import VisibleText
 from mnemolog.client.importer.stored_units import FORM
 from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME, Unit
 from mnemolog.client.models import Entry
-from mnemolog.domain.page_subjects import name_subject
+from mnemolog.domain.text.page_subjects import name_subject
 
 _WORD = re.compile(r"[^\W_]+")
 _WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")  # a word, or any sign but Markdown's for emphasis and code

@@ -18,8 +18,8 @@ from mnemolog.client.importer.items import TABLE, ExportedMemory, RowForm, RowFo
 from mnemolog.client.importer.table_rows import SUBJECT_CHARACTERS
 from mnemolog.client.importer.target import IMPORTED_VERSION, RETIRED_BY_IMPORT, Target, is_changed_here
 from mnemolog.client.models import Entry
-from mnemolog.domain.page_subjects import SUBJECT
 from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.text.page_subjects import SUBJECT
 
 _FormName = Literal["personal", "with_question", "with_subject"]
 """The fields of `RowForms`, from the oldest form to the newest."""

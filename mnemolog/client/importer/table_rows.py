@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from mnemolog.client.importer.fields import EXPIRY_FIELDS, MORE_USER_FIELDS, TEXT_FIELDS, USER_FIELDS
-from mnemolog.domain.page_subjects import LABEL_COLUMNS
+from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
 
 _MEMORY_FIELDS = ("memory", "fact", "note")
 _ANSWER_FIELDS = ("answer", "answers")

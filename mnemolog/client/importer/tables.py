@@ -13,8 +13,8 @@ from typing import NamedTuple
 from mnemolog.client.importer.fields import MORE_USER_FIELDS, ROLE_FIELDS, TEXT_FIELDS, USER_FIELDS, find_role
 from mnemolog.client.importer.items import Problem, Record
 from mnemolog.client.importer.table_rows import TEXT_COLUMNS, Cell, find_subjects, parse_memory_row, parse_row
-from mnemolog.domain.page_subjects import LABEL_COLUMNS
-from mnemolog.domain.text_files import check_line
+from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
+from mnemolog.domain.text.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
 _SAMPLE_LINES = 500  # how many are read to tell whether the column `author` has roles

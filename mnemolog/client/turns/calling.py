@@ -20,7 +20,7 @@ from mnemolog.client.models import ToolCall
 from mnemolog.client.turns.awaitables import reject_awaitable, resolve
 from mnemolog.client.turns.run import Run
 from mnemolog.client.turns.shielding import ToolTasks
-from mnemolog.domain.model_apis.result_values import MOST_ELEMENTS
+from mnemolog.domain.chat.model_apis.result_values import MOST_ELEMENTS
 
 
 def run_calls(run: Run) -> None:

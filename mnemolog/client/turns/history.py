@@ -10,7 +10,7 @@ from mnemolog.client import models, recall
 from mnemolog.client.decoding import decode
 from mnemolog.client.models import Json, Message
 from mnemolog.client.requests import ClientRequest, make_request, set_key
-from mnemolog.domain.transcript import order_by_turn
+from mnemolog.domain.chat.transcript import order_by_turn
 
 MOST_HELD = 1_000
 """How many messages `sync` compares at a time."""

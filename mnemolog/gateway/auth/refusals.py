@@ -14,7 +14,7 @@ from collections import Counter
 
 from starlette.requests import Request
 
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 
 _log = logging.getLogger("mnemolog.gateway")
 _PAUSE_SECONDS = 60.0

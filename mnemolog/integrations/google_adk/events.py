@@ -11,7 +11,7 @@ from google.adk.events import Event
 from google.genai import types
 
 from mnemolog.client.model_objects import log_unwritable
-from mnemolog.domain.model_apis.results import format_result
+from mnemolog.domain.chat.model_apis.results import format_result
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref, repair_text
 
 _LIVE_AGE = timedelta(hours=1)

@@ -12,7 +12,7 @@ from typing import Any
 from langchain.agents.middleware.types import ModelRequest
 from langchain_core.messages import AnyMessage, BaseMessage
 
-from mnemolog.domain.model_apis.caching import add_openai_breakpoints
+from mnemolog.domain.chat.model_apis.caching import add_openai_breakpoints
 
 _CACHE_CONTROL = "cache_control"
 _ROLES = {"human": "user", "ai": "assistant", "tool": "tool"}

@@ -12,10 +12,10 @@ from typing import Any
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
 
 from mnemolog.client.model_objects import log_unwritable
-from mnemolog.domain.look_alikes import restore_blocks
-from mnemolog.domain.model_apis.outcomes import FAILURE, read_result
-from mnemolog.domain.model_apis.results import format_result
-from mnemolog.domain.refs import REF
+from mnemolog.domain.chat.look_alikes import restore_blocks
+from mnemolog.domain.chat.model_apis.outcomes import FAILURE, read_result
+from mnemolog.domain.chat.model_apis.results import format_result
+from mnemolog.domain.chat.refs import REF
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
 from mnemolog.integrations.langchain.prompts import find_last_reply, is_question, is_spoken

@@ -9,7 +9,7 @@ from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, ToolMess
 from langchain_core.tools import StructuredTool
 
 from mnemolog.client import Context
-from mnemolog.domain.look_ups import DESCRIPTION, NAME, NOT_STORED
+from mnemolog.domain.chat.look_ups import DESCRIPTION, NAME, NOT_STORED
 from mnemolog.integrations._look_ups import SCHEMA
 
 SEARCH_TOOL = StructuredTool(name=NAME, description=DESCRIPTION, args_schema=SCHEMA, func=lambda **_: NOT_STORED)

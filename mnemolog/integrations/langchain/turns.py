@@ -19,7 +19,7 @@ from pydantic_core import to_json
 from mnemolog.client import AsyncMemory, Context, Message, NotFound, recall, turns
 from mnemolog.client.model_objects import prepare_message, prepare_reply
 from mnemolog.client.requests import MOST_AT_ONCE, PAGE
-from mnemolog.domain.refs import REF
+from mnemolog.domain.chat.refs import REF
 from mnemolog.integrations._look_ups import run_look_ups
 from mnemolog.integrations._recall import ContextOptions, select_recent_texts
 from mnemolog.integrations._shared import make_ref, repair_text, split_batches, suppress_spent_key

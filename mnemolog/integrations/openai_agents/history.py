@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from mnemolog.client import Message
-from mnemolog.domain import call_blocks
+from mnemolog.domain.chat import call_blocks
 from mnemolog.domain.references import BY_PERSON
 from mnemolog.integrations.openai_agents.items import PLACEHOLDER_ID, Item, is_output, is_question, to_item
 

@@ -9,7 +9,7 @@ from agents import FunctionTool, UserError
 from agents.tool_context import ToolContext
 
 from mnemolog.client import Context
-from mnemolog.domain.look_ups import DESCRIPTION, NAME, NOT_STORED
+from mnemolog.domain.chat.look_ups import DESCRIPTION, NAME, NOT_STORED
 from mnemolog.integrations._look_ups import SCHEMA
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from mnemolog.client import Message
-from mnemolog.domain.bookkeeping import COMPACTED
+from mnemolog.domain.chat.bookkeeping import COMPACTED
 from mnemolog.integrations._prompts import CONTEXT_BLOCK
 from mnemolog.integrations.openai_agents.history import StoredItem, demote_instruction
 from mnemolog.integrations.openai_agents.items import Item, describe_item, is_question, to_item, to_message

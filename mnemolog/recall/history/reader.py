@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import cast
 
+from mnemolog.domain.chat.speech import extract_speech, needs_reply
+from mnemolog.domain.chat.transcript import get_pending_batch
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.storage import Row, Store
-from mnemolog.domain.speech import extract_speech, needs_reply
-from mnemolog.domain.transcript import get_pending_batch
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.left_steps import find_left_steps
 from mnemolog.projections.messages.table import MessageTable

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from mnemolog.domain.page_subjects import LABEL_COLUMNS, SUBJECT, name_subject
 from mnemolog.domain.ports.queries import MemoryRow
 from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
+from mnemolog.domain.text.page_subjects import LABEL_COLUMNS, SUBJECT, name_subject
 from mnemolog.domain.values.conditions import AnyOf, Comparison, Condition
 from mnemolog.recall.weights import WEIGHTS
 

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from mnemolog.domain.plurals import make_singular
+from mnemolog.domain.text.plurals import make_singular
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.sweeper import RetentionReport
 

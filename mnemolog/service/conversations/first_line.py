@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.transcript import drop_pending, get_pending_batch
 from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow
-from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.transcript import drop_pending, get_pending_batch
 from mnemolog.projections.queries import StoreQueries
 
 _MAX_CHARACTERS = 120

@@ -13,16 +13,16 @@ from collections.abc import Container, Iterator, Sequence
 from functools import partial
 
 from mnemolog.domain.aggregates.message import AddMessages, Conversation, NewMessage
-from mnemolog.domain.bookkeeping import ERASED_STEP, is_sdk_item
-from mnemolog.domain.call_blocks import BLOCK_END, BLOCK_START, format_erased_outcome
+from mnemolog.domain.chat.bookkeeping import ERASED_STEP, is_sdk_item
+from mnemolog.domain.chat.call_blocks import BLOCK_END, BLOCK_START, format_erased_outcome
+from mnemolog.domain.chat.result_messages import separate_results
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.steps import find_failure, is_step, pair_steps, read_erased_step, read_finished
+from mnemolog.domain.chat.transcript import split_turns
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
-from mnemolog.domain.result_messages import separate_results
-from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import find_failure, is_step, pair_steps, read_erased_step, read_finished
-from mnemolog.domain.transcript import split_turns
 from mnemolog.projections.words.long_texts import process_rows
 from mnemolog.service.context import Context
-from mnemolog.service.corrections.readers import make_filter
+from mnemolog.service.echoes.readers import make_filter
 from mnemolog.service.models import parse_metadata
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports

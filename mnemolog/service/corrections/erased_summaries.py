@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 
-from mnemolog.domain.bookkeeping import COMPACTED
+from mnemolog.domain.chat.bookkeeping import COMPACTED
+from mnemolog.domain.chat.transcript import read_metadata
 from mnemolog.domain.erasure.ranges import Erase, ThingTarget
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
-from mnemolog.domain.transcript import read_metadata
 from mnemolog.service.context import Context
-from mnemolog.service.corrections.readers import make_filter
+from mnemolog.service.echoes.readers import make_filter
 from mnemolog.service.paging import iterate_rows
 from mnemolog.service.ports import Ports
 

@@ -6,10 +6,10 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection
 
-from mnemolog.domain.bookkeeping import STEP_NOTE
+from mnemolog.domain.chat.bookkeeping import STEP_NOTE
+from mnemolog.domain.chat.steps import pair_steps, read_all_calls
+from mnemolog.domain.chat.transcript import read_metadata
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
-from mnemolog.domain.steps import pair_steps, read_all_calls
-from mnemolog.domain.transcript import read_metadata
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.corrections.undo_models import SHOWN_CHARACTERS, Abandonment, UndoAction, describe_row
 from mnemolog.service.corrections.undo_selection import Selection

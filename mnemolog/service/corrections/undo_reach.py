@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import aclosing
 
+from mnemolog.domain.copies.reversal import reverse
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.reversal import reverse
 from mnemolog.domain.sharing import is_shared
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.service.corrections.readers import iterate_given
 from mnemolog.service.corrections.undo_selection import UNDO_LIMIT, Selection, parse_period
+from mnemolog.service.echoes.readers import iterate_given
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.ports import Ports
 

@@ -13,7 +13,7 @@ from mnemolog.domain.aggregates.memory import Owner
 from mnemolog.domain.aggregates.session_commands import InSpace
 from mnemolog.domain.aggregates.space_importing import SpaceStep
 from mnemolog.domain.codec import explain
-from mnemolog.domain.export_format import PersonExport
+from mnemolog.domain.copies.export_format import PersonExport
 from mnemolog.domain.values.schema import Id
 from mnemolog.service.models import Identifier, RequestModel, ResultModel
 

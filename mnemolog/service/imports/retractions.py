@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mnemolog.domain.export_format import ExportedMemory, ExportedMessage
+from mnemolog.domain.copies.export_format import ExportedMemory, ExportedMessage
 from mnemolog.domain.ports.queries import MemoryRow, date_memory
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.imports.ids import get_fingerprint

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from mnemolog.domain.aggregates.importing import Withdrawal
 from mnemolog.domain.aggregates.undo import name_reversal
-from mnemolog.domain.export_format import ExportedMessage
+from mnemolog.domain.copies.export_format import ExportedMessage
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.imports.ids import OwnerIds, is_imported_undo

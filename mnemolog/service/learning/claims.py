@@ -17,7 +17,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.chat.speech import extract_speech
 from mnemolog.extraction.controls import Controls
 from mnemolog.extraction.model import Meter, ModelReader
 from mnemolog.extraction.reading import ExtractedSentence

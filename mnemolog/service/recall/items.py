@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import cast
 
+from mnemolog.domain.chat.steps import is_step
 from mnemolog.domain.ports.queries import MemoryRow, MessageRow, date_memory, get_kind, get_version
 from mnemolog.domain.ports.search import RankedMessage, Source
 from mnemolog.domain.sharing import SHARED_LABEL, is_shared
-from mnemolog.domain.steps import is_step
 from mnemolog.domain.values.times import to_text
 from mnemolog.recall.memories.handbook import find_headings, name_note
 from mnemolog.recall.packing.context import Candidates, PackedContext

@@ -11,11 +11,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
 
+from mnemolog.domain.chat.speech import extract_speech, strip_machinery
+from mnemolog.domain.chat.transcript import drop_pending, list_speaking
 from mnemolog.domain.ports.queries import Filter, MessageRow
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.speech import extract_speech, strip_machinery
-from mnemolog.domain.transcript import drop_pending, list_speaking
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.words.long_texts import process_rows
 from mnemolog.recall.language.passages import keep_ends

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from datetime import datetime
 from itertools import pairwise
 
-from mnemolog.domain.look_alikes import defuse_blocks
+from mnemolog.domain.chat.look_alikes import defuse_blocks
+from mnemolog.domain.chat.transcript import read_metadata
 from mnemolog.domain.references import BY_PERSON
-from mnemolog.domain.transcript import read_metadata
 from mnemolog.domain.values.times import SECOND, from_datetime
 from mnemolog.service.turns.prompt import GAP, Line
 from mnemolog.service.turns.window import PAUSE, Choice, Entry, format_name, get_timestamp

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from mnemolog.domain.bookkeeping import STEP_NOTE
+from mnemolog.domain.chat.bookkeeping import STEP_NOTE
+from mnemolog.domain.chat.steps import extract_calls
+from mnemolog.domain.chat.transcript import read_metadata
 from mnemolog.domain.ports.queries import MessageRow
-from mnemolog.domain.steps import extract_calls
-from mnemolog.domain.transcript import read_metadata
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.schema import NAME_LIMIT, Json
 from mnemolog.service.recall.models import TurnContext

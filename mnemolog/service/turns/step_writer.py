@@ -16,12 +16,11 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
-from mnemolog.domain.call_states import GIVEN_UP
-from mnemolog.domain.model_apis.calls import list_calls
-from mnemolog.domain.model_apis.outcomes import FAILURE, Failure
-from mnemolog.domain.ports.queries import MessageRow, PageEnd
-from mnemolog.domain.speech import NO_WORDS
-from mnemolog.domain.steps import (
+from mnemolog.domain.chat.call_states import GIVEN_UP
+from mnemolog.domain.chat.model_apis.calls import list_calls
+from mnemolog.domain.chat.model_apis.outcomes import FAILURE, Failure
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.steps import (
     OWN_LIST,
     Call,
     extract_calls,
@@ -31,6 +30,7 @@ from mnemolog.domain.steps import (
     pair_steps,
     read_calls,
 )
+from mnemolog.domain.ports.queries import MessageRow, PageEnd
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.service.context import Context

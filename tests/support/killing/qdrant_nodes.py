@@ -12,7 +12,7 @@ import httpx
 from deploy.stack.kafka import free_port
 from mnemolog import Memory
 from mnemolog.domain.aggregates.message import MessageAdded, MessageErased, message_of
-from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.chat.speech import extract_speech
 from mnemolog.domain.values.fact import Fact
 from mnemolog.projections.views.messages import make_row
 from tests.support.killing.load import Load

@@ -10,8 +10,8 @@ from contextlib import redirect_stdout
 from typing import NamedTuple
 
 from mnemolog.cli.main import main
-from mnemolog.domain.bookkeeping import is_note
-from mnemolog.domain.renaming import is_renaming
+from mnemolog.domain.chat.bookkeeping import is_note
+from mnemolog.domain.chat.renaming import is_renaming
 from mnemolog.domain.values.times import to_text
 from mnemolog.process import clock
 

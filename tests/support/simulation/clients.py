@@ -15,9 +15,9 @@ from mnemolog.domain.aggregates.session import SessionCreated
 from mnemolog.domain.aggregates.session_commands import EventChange
 from mnemolog.domain.aggregates.space import SpaceCreated
 from mnemolog.domain.aggregates.undo import Undo, mark_abandonment
-from mnemolog.domain.cloud_event import read_data
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.erasure.ranges import EraseRange
+from mnemolog.domain.events.cloud_event import read_data
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import command_id, proposal_id

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from mnemolog.audit.transfer import erasure_list, list_file
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryUpdated
 from mnemolog.domain.codec import encode_command
-from mnemolog.domain.reversal import reverse
+from mnemolog.domain.copies.reversal import reverse
 from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.people import StorePeople

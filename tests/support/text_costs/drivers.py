@@ -9,15 +9,15 @@ from functools import partial
 from unittest import mock
 
 from mnemolog.cli.terminal import json_lines
-from mnemolog.domain.model_apis.messages import convert_reply
+from mnemolog.domain.chat.model_apis.messages import convert_reply
 from mnemolog.extraction.citing import Citer
 from mnemolog.extraction.dating import choose_date
 from mnemolog.extraction.guards import Guard
 from mnemolog.extraction.pieces import TranscriptLine, split_line
-from mnemolog.projections.words import long_answers, long_texts
-from mnemolog.projections.words.rarity import WordCounts
-from mnemolog.projections.words.repeats import ParsedAnswer, list_claims
-from mnemolog.service.corrections import comparison
+from mnemolog.projections.words import long_texts
+from mnemolog.service.echoes import comparison, long_answers
+from mnemolog.service.echoes.rarity import WordCounts
+from mnemolog.service.echoes.repeats import ParsedAnswer, list_claims
 from tests.support.text_costs.discovery import draw_module_runs
 from tests.support.text_costs.runs import Run
 from tests.support.text_costs.timing import Subject

@@ -9,7 +9,7 @@ from kafka import KafkaProducer
 from redis import Redis
 
 from mnemolog import Publisher
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 from mnemolog.domain.values.topics import INBOX
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.system.stack import Stack

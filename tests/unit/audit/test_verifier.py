@@ -22,7 +22,7 @@ from mnemolog.audit.proof.erasure_receipt import receipt, scan_partition
 from mnemolog.audit.proof.signed_heads import HeadKey, new_head
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import ChainCheck
-from mnemolog.domain.plurals import format_count
+from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.streams import own_id
 from tests.support.histories import Told
 

@@ -8,8 +8,8 @@ import httpx
 import pytest
 
 from mnemolog import Memory, Publisher
+from mnemolog.domain.chat.model_apis.results import RESULT_FIELDS, format_result
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.model_apis.results import RESULT_FIELDS, format_result
 from tests.support.served_folder import serve_folder
 from tests.support.turns import call_tool
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from mnemolog import Memory
 from mnemolog.client.model_objects import prepare_reply
-from mnemolog.domain.model_apis import streamed_calls
-from mnemolog.domain.model_apis.finish_reasons import UNFINISHED, classify_ending
+from mnemolog.domain.chat.model_apis import streamed_calls
+from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED, classify_ending
 from tests.support.turns import call_tool
 
 pytestmark = pytest.mark.unit

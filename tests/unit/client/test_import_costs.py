@@ -42,7 +42,7 @@ def test_five_times_the_export_reads_five_times_the_rows(monkeypatch):
     parse_row = sqlite.parse_checked_row
     for module in (sqlite, sqlite_pages):
         monkeypatch.setattr(module, "parse_checked_row", lambda *row: keys_read.append(row[0]) or parse_row(*row))
-    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", 2_000)
+    monkeypatch.setattr("mnemolog.domain.copies.export_parts.PART_BYTES", 2_000)
     monkeypatch.setattr("mnemolog.service.imports.directory._KEPT_SECONDS", 600)
     row_counts = []
     for size in (60, 300):

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound
-from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED, NOTHING_FOUND, PERIOD_SHOWN
+from mnemolog.domain.chat.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_ADDED, NOTHING_FOUND, PERIOD_SHOWN
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit

@@ -12,11 +12,11 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from mnemolog.domain import sent_messages
+from mnemolog.domain.chat import sent_messages
+from mnemolog.domain.chat.sent_messages import convert_sent
+from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.integrity.canonical_json import canonical, canonical_object, dumps, dumps_with_members
-from mnemolog.domain.sent_messages import convert_sent
-from mnemolog.domain.speech import NO_WORDS
 from tests.support.effort import scale_examples
 
 pytestmark = pytest.mark.unit

@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from mnemolog import Memory
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.write_timeout import WriteTimeout
 from mnemolog.server import receipts

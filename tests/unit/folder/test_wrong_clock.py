@@ -12,8 +12,8 @@ import pytest
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Invalid
-from mnemolog.domain import cloud_event
 from mnemolog.domain.codec import command_headers, command_value
+from mnemolog.domain.events import cloud_event
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.records import CommandRecord

@@ -19,7 +19,7 @@ from langgraph.types import Command
 from openai.types.responses import ResponseReasoningItem
 
 from mnemolog import Memory
-from mnemolog.domain.look_ups import NOT_STORED, NOTHING_FOUND
+from mnemolog.domain.chat.look_ups import NOT_STORED, NOTHING_FOUND
 from mnemolog.integrations.langchain import MnemologMiddleware
 from mnemolog.integrations.openai_agents import MnemologSession, search_tool
 from tests.support.langchain_model import ScriptedModel, track

@@ -10,8 +10,8 @@ import pytest
 
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.domain.aggregates.person import HoldOf, HoldPerson, PersonIn
+from mnemolog.domain.copies.person_copy import page
 from mnemolog.domain.erasure.owner import EraseOwner
-from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.schema import Json
 from mnemolog.projections.people import StorePeople
 from mnemolog.workers.retention.eraser import proposals

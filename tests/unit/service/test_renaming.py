@@ -4,8 +4,8 @@ import uuid
 
 import pytest
 
-from mnemolog.domain import person_copy
 from mnemolog.domain.aggregates.message import DeleteConversation
+from mnemolog.domain.copies import person_copy
 from mnemolog.service.conversations.use_cases import Conversations
 from tests.support.over_http import expect, open_app
 

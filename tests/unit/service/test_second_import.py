@@ -5,8 +5,8 @@ import uuid
 import pytest
 
 from mnemolog import Memory
-from mnemolog.domain.bookkeeping import ERASED_STEP
-from mnemolog.domain.transcript import ACCEPTS, FOLLOWS
+from mnemolog.domain.chat.bookkeeping import ERASED_STEP
+from mnemolog.domain.chat.transcript import ACCEPTS, FOLLOWS
 from mnemolog.service.imports.ids import OwnerIds
 
 pytestmark = pytest.mark.unit
@@ -66,7 +66,7 @@ def test_a_reversal_at_the_source_leaves_a_local_undo_alone(source, copy):
 
 @pytest.mark.parametrize("part_bytes", [1, 1_000_000])
 def test_a_regenerated_answer_replaces_the_imported_one(source, copy, monkeypatch, part_bytes):
-    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    monkeypatch.setattr("mnemolog.domain.copies.export_parts.PART_BYTES", part_bytes)
     chat = source.conversation("shop")
     answer = chat.begin_turn("When?").finish("At seven.")
     chat.begin_turn("Where?").finish("Here.")
@@ -97,7 +97,7 @@ def test_a_mark_names_the_imported_message_even_from_a_later_part(source, copy, 
     def link_to(message):
         return {mark: {"reply": message["id"]} if mark == ERASED_STEP else message["id"]}
 
-    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    monkeypatch.setattr("mnemolog.domain.copies.export_parts.PART_BYTES", part_bytes)
     source.conversation("shop").add_many([{"role": "assistant", "text": "One."}, {"role": "user", "text": "Two."}])
     export = source.export()
     export["messages"][1]["metadata"] = link_to(export["messages"][0])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.domain import cloud_event
+from mnemolog.domain.events import cloud_event
 
 pytestmark = [
     pytest.mark.unit,

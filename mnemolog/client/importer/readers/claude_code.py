@@ -27,7 +27,7 @@ from mnemolog.client.importer.fields import (
     parse_message,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
-from mnemolog.domain.coding_agents import extract_typed, strip_injected
+from mnemolog.domain.chat.coding_agents import extract_typed, strip_injected
 
 _COMMAND = re.compile(
     r"(?:<command-message>[^<]*</command-message>\s*)?<command-name>([^<]*)</command-name>\s*"

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 
 from mnemolog.client.importer.fields import Fields, Source, as_dict, build_transcript, extract_text, find_name
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
-from mnemolog.domain.coding_agents import extract_typed
+from mnemolog.domain.chat.coding_agents import extract_typed
 
 _EVENT_ROLES = {
     "user_message": "user",

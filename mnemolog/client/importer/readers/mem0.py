@@ -30,7 +30,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMemory, Item, RowForm, RowForms, Skipped
 from mnemolog.client.importer.owner_hints import find_owner_hints
 from mnemolog.client.importer.table_rows import RowFields, TableRow
-from mnemolog.domain.page_subjects import SUBJECT
+from mnemolog.domain.text.page_subjects import SUBJECT
 
 _TEXT_FIELDS = ("memory", "content", "text")
 _PARSED_FIELDS = {"id", "agent_id", "agent", *_TEXT_FIELDS, *USER_FIELDS, *TIME_FIELDS}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from mnemolog.client.importer.fields import Fields, Source
 from mnemolog.client.importer.items import Item
 from mnemolog.client.importer.person import ExportedPerson
-from mnemolog.domain.export_parts import read_export
+from mnemolog.domain.copies.export_parts import read_export
 
 _EXPORT_FIELDS = frozenset({"user", "memories", "messages", "spaces", "sessions", "credentials"})
 _ENTRY_FIELDS = frozenset({"id", "text", "user", "agent", "key", "metadata", "created", "updated", "version"})

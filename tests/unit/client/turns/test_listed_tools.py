@@ -15,7 +15,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, Waiting
-from mnemolog.domain.call_states import make_key
+from mnemolog.domain.chat.call_states import make_key
 from tests.support.desk import Crash, Desk, call
 
 pytestmark = pytest.mark.unit

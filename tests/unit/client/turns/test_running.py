@@ -8,7 +8,7 @@ from functools import partial, wraps
 import pytest
 
 from mnemolog.client import Invalid, NoAnswer, Waiting
-from mnemolog.domain.look_ups import NOT_STORED
+from mnemolog.domain.chat.look_ups import NOT_STORED
 from tests.support.desk import Crash, Desk, call
 from tests.support.turns import list_live_texts
 

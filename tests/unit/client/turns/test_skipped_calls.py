@@ -7,7 +7,7 @@ from contextlib import nullcontext
 import pytest
 
 from mnemolog.client import NoAnswer, Turn
-from mnemolog.domain.call_blocks import NO_RESULT, SKIPPED
+from mnemolog.domain.chat.call_blocks import NO_RESULT, SKIPPED
 from tests.support.desk import Crash, Desk, call
 
 pytestmark = pytest.mark.unit

@@ -3,7 +3,7 @@
 import pytest
 
 from mnemolog.domain.aggregates.message import AddMessages, message_of
-from mnemolog.domain.cloud_event import read_data
+from mnemolog.domain.events.cloud_event import read_data
 from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import DAY

@@ -5,10 +5,10 @@ import unicodedata
 import pytest
 
 from mnemolog.projections.words.content_words import cut_text, find_content_words, split_sentences
-from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.splitting import find_words, is_word_character
 from mnemolog.projections.words.terms import terms
 from mnemolog.recall.language.wording import split_words
+from mnemolog.service.corrections.phrases import Phrase
 
 pytestmark = pytest.mark.unit
 

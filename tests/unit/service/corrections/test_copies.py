@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mnemolog import Memory
-from mnemolog.projections.words import repeats
+from mnemolog.service.echoes import repeats
 
 pytestmark = pytest.mark.unit
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from mnemolog.projections.words import repeats
+from mnemolog.service.echoes import repeats
 
 pytestmark = pytest.mark.unit
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from mnemolog.projections.words import repeats
-from mnemolog.service.corrections import comparison
+from mnemolog.service.echoes import comparison, repeats
 
 pytestmark = pytest.mark.unit
 

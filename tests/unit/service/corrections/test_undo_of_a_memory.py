@@ -8,7 +8,7 @@ import pytest
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Conflict, Invalid, NotFound, TooLarge
-from mnemolog.service.corrections.echoes import EchoFinder
+from mnemolog.service.echoes.echoes import EchoFinder
 from tests.support import models
 from tests.support.sharing import memory, shared_folder, tell_people  # noqa: F401 -- fixtures
 

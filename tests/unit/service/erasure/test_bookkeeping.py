@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from mnemolog.domain.bookkeeping import ERASED_STEP, NOTE_MARKS, STEP_NOTE
+from mnemolog.domain.chat.bookkeeping import ERASED_STEP, NOTE_MARKS, STEP_NOTE
+from mnemolog.domain.chat.refs import RECEIPTS, REF
+from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.refs import RECEIPTS, REF
-from mnemolog.domain.speech import NO_WORDS
 from mnemolog.server.operator import operator_context
 from mnemolog.service.slices import Slice
 

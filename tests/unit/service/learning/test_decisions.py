@@ -311,7 +311,7 @@ def test_a_second_request_counts_after_the_first_was_undone_also_in_a_copy(memor
 @pytest.mark.parametrize("part_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("erased", [None, "fact", "request"])
 def test_a_second_import_brings_a_request_to_a_pinned_copy(memory, person, monkeypatch, erased, part_bytes):
-    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", part_bytes)
+    monkeypatch.setattr("mnemolog.domain.copies.export_parts.PART_BYTES", part_bytes)
     fact, _ = say(person, "home", f"{ADDRESS} I play chess.").added
     copy = memory.for_user(f"copy of {person.user}")
     memory.import_person(person.export(), user=copy.user)

@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog import SHARED, Memory
 from mnemolog.client.importer import import_items, read_exports
-from mnemolog.domain.model_apis.results import format_result
+from mnemolog.domain.chat.model_apis.results import format_result
 from mnemolog.service.corrections.erasure_plans import ErasurePlans
 from mnemolog.service.turns.use_cases import warn_of_hidden_calls
 from tests.support.turns import call_tool

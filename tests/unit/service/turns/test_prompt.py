@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mnemolog.domain.model_apis.parts import strip_media
-from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.chat.model_apis.parts import strip_media
+from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.service.turns.models import PromptMessage
 from mnemolog.service.turns.prompt import build_dialogue, build_system_text
 from mnemolog.service.turns.prompt_lines import list_lines

@@ -1,4 +1,4 @@
-/* Arrange a conversation's messages as turns, by the rules of `domain/transcript.py` and `domain/steps.py`. */
+/* Arrange a conversation's messages as turns, by the rules of `domain/chat/transcript.py` and `domain/chat/steps.py`. */
 
 import { parseJson } from "../frame/api.js";
 

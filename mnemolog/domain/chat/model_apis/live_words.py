@@ -1,0 +1,73 @@
+"""Read the words of a stream while it arrives, so that a reader sees what will be stored."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.events import join_pieces
+from mnemolog.domain.chat.model_apis.streams import MessageBreaks, read_piece
+from mnemolog.domain.chat.speech import split_leading_reasoning
+
+_LONGEST_TAG = len("<reasoning>")
+
+
+class LiveWords:
+    """The words of a turn's replies, with a blank line between two of them.
+
+    A leading `<think>` block is left out, and half a surrogate pair awaits the other.
+    """
+
+    def __init__(self) -> None:
+        self._held = ""  # text that has arrived, but cannot be shown yet
+        self._separator = ""  # goes before the next words: a blank line, once a reply has been shown
+        self._breaks = MessageBreaks()
+        self._has_begun = False
+        self._is_in_reasoning = False
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether words of the current reply have been returned."""
+        return self._has_begun
+
+    def add(self, chunk: Any) -> list[str]:
+        """Return the text that can be shown after a further chunk, if there is any."""
+        piece = self._breaks.separate(chunk, read_piece(chunk))
+        self._held += piece
+        if not self._has_begun:
+            self._skip_reasoning(piece)
+        if not self._has_begun or not self._held or "\ud800" <= self._held[-1] <= "\udbff":
+            return []
+
+        words, self._held = join_pieces([self._held]), ""
+        return self._separate(words)
+
+    def skip_reply(self) -> None:
+        """Count the current reply as shown, because it repeats the words of an earlier one."""
+        self._held, self._has_begun = "", True
+
+    def end(self, stored_text: str) -> list[str]:
+        """Return what is still to be shown of the stored reply. That is all of it, if no chunk had words."""
+        rest = join_pieces([self._held]) if self._has_begun else stored_text
+        pieces = self._separate(rest) if rest else []
+        if self._has_begun or rest:
+            self._separator = "\n\n"
+        self._held, self._has_begun, self._is_in_reasoning = "", False, False
+        self._breaks = MessageBreaks()
+        return pieces
+
+    def _separate(self, words: str) -> list[str]:
+        separator, self._separator = self._separator, ""
+        return [separator + words]
+
+    def _skip_reasoning(self, piece: str) -> None:
+        """Drop the leading reasoning from the held text, as soon as speech follows it."""
+        if self._is_in_reasoning and ">" not in piece:  # Reading the block again for each piece would be quadratic.
+            return
+
+        reasoning, speech = split_leading_reasoning(self._held)
+        self._is_in_reasoning = bool(reasoning) and not speech and not self._held.rstrip().endswith(">")
+
+        start = speech.lstrip()
+        may_become_tag = start.startswith("<") and len(start) < _LONGEST_TAG
+        if start and not may_become_tag:
+            self._held, self._has_begun = speech, True

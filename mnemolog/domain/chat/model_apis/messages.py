@@ -1,0 +1,346 @@
+"""Convert a message of a model API to mnemolog's format: its words become `text`, and all else becomes metadata.
+
+    {"role": "assistant", "content": [{"type": "text", "text": "One moment."}, {"type": "tool_use", …}]}
+
+becomes
+
+    {"role": "assistant", "text": "One moment.", "metadata": {"parts": [{"type": "tool_use", …}]}}
+
+The fields on their way into the metadata are called *extras*.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import date
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.calls import (
+    CALL_FIELDS,
+    LOST_ARGUMENTS,
+    find_content_field,
+    format_call,
+    is_partial,
+    is_result,
+    list_calls,
+    list_items,
+    unwrap,
+)
+from mnemolog.domain.chat.model_apis.extras import select_extras
+from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED, Ending, classify_ending, has_reason
+from mnemolog.domain.chat.model_apis.outcomes import FAILURE, Finished, format_finished, list_finished, read_failure
+from mnemolog.domain.chat.model_apis.parts import join_parts
+from mnemolog.domain.chat.model_apis.replies import (
+    find_message,
+    find_other_words,
+    flatten_content,
+    strip_request,
+)
+from mnemolog.domain.chat.model_apis.results import (
+    RESULT_BYTES,
+    OnLoss,
+    fit_result,
+    format_result,
+    format_results,
+    measure_json,
+)
+from mnemolog.domain.chat.model_apis.silence import explains_silence, explains_silent_stream
+from mnemolog.domain.chat.model_apis.streamed_calls import ends_within_call, format_open_calls, join_streamed_items
+from mnemolog.domain.chat.model_apis.streams import is_stream, read_stream
+from mnemolog.domain.chat.returned_hits import find_hits
+from mnemolog.domain.chat.speech import NO_WORDS, split_leading_reasoning
+
+_OWN_FIELDS = ("role", "text", "content", "metadata", "created", "name", "title", "given")
+_API_FIELDS = (
+    *("tool_calls", "tool_call_id", "function_call", "refusal", "annotations", "audio"),
+    *("reasoning", "reasoning_content", "reasoning_details", "thinking", "images", "tool_name"),
+)
+"""These fields may also accompany `text`. Any other unknown field there is treated as a misspelling."""
+_REPLY_FIELD_TYPES: Mapping[str, Any] = {"metadata": Mapping, "created": str | date, "name": str, "title": str}
+"""In a reply, a field with one of our names but another type is the provider's."""
+# A reply's fields that `strip_request` is not applied to.
+_KEPT_WHOLE = frozenset((*_OWN_FIELDS, *_API_FIELDS, *CALL_FIELDS, "parts"))
+_ROLES = {"developer": "system", "model": "assistant"}
+_MAY_BE_SILENT = ("assistant", "tool")  # the roles whose messages are valid without any content
+_OPEN_ENDINGS = ("failed", "paused")  # after these, a reply is unfinished even if it has words
+_NO_WORDS_FOUND = (
+    "no words were found in it; pass the model's message, its parts, its text, or a list of its stream's chunks"
+)
+_SPARE_BYTES = 30_000
+"""What oversized calls and results leave for the other fields of their message."""
+
+
+def convert_message(message: Any, *, offers_calls: bool = False, on_loss: OnLoss | None = None) -> Any:
+    """Return a message with a plain `text`, for the request model to check. Raises ValueError.
+
+    `offers_calls` says that its calls are yet to run. If their arguments cannot be stored, it then counts as cut.
+    A value of the wrong type is passed on, so that the request model names it. `on_loss` is for a tool's result.
+    """
+    if not isinstance(message, Mapping):
+        return message
+    if "text" in message and "content" in message:
+        detail = "give `text` or `content`, not both"
+        raise ValueError(detail)
+
+    fields, extras = _split_fields(message)
+    role = fields.get("role")
+    text, content_extras = _read_content(message.get("content", message.get("text")), role, on_loss)
+    extras = _select_with_steps(_drop_redundant(extras | content_extras), offers_calls=offers_calls)
+
+    if text in (None, "") and (extras or role in _MAY_BE_SILENT):
+        text = find_other_words(extras) or NO_WORDS
+    if text is not None:
+        fields["text"] = text
+
+    metadata = fields.get("metadata") or {}
+    if extras and isinstance(metadata, Mapping):
+        fields["metadata"] = {**extras, **metadata}
+    return _complete_result(fields) if role == "tool" else fields
+
+
+def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
+    """Return the assistant's message in any reply of a model. `offers_calls` is as for `convert_message`.
+
+    Raises ValueError if the reply has no text, but has unknown content that may hold the text.
+    """
+    message = find_message(reply)
+    if message.get("role") not in (None, "assistant", "model"):
+        detail = "must be a message of the assistant"
+        raise ValueError(detail)
+
+    content = message.get("content")
+    if content is None and not message.get("thought"):  # Gemini flags the text of its reasoning as a `thought`
+        content = message.get("text")
+    if not isinstance(content, str | list | tuple | None):
+        raise ValueError(_NO_WORDS_FOUND)  # noqa: TRY004 -- callers report any unusable reply alike
+
+    fields = {**_select_reply_fields(message), "role": "assistant", "content": content}
+    converted: dict[str, Any] = convert_message(fields, offers_calls=offers_calls)
+    metadata = converted.get("metadata", {})
+
+    ending = classify_ending(reply)
+    if list_calls(metadata) and _has_broken_off(reply, message):
+        ending = "failed"
+
+    lacks_words = converted["text"] == NO_WORDS and ending not in _OPEN_ENDINGS
+    if lacks_words and not _is_known_silence(message, content, metadata):
+        raise ValueError(_NO_WORDS_FOUND)
+    return _mark_unfinished(_move_reasoning_to_metadata(converted), ending)
+
+
+def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return a message's own fields, with our name for its role and without `content`, and its extras."""
+    has_api_field = any(name in message for name in ("content", *_API_FIELDS))
+    has_api_form = message.get("type") == "message" or (has_api_field and "text" not in message)
+    # An API may add any field. In our own form, an unknown one stays, and is rejected as a misspelling.
+    extra_names = message.keys() - _OWN_FIELDS if has_api_form else _API_FIELDS
+
+    fields, extras = {}, {}
+    for name, value in message.items():
+        if name in extra_names:
+            extras[name] = value
+        elif name != "content":
+            fields[name] = value
+
+    if isinstance(role := fields.get("role"), str):
+        fields["role"] = _ROLES.get(role, role)
+    return fields, extras
+
+
+def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tuple[object, dict[str, Any]]:
+    """Return the text in a message's content, and the extras for what else it holds. Raises ValueError."""
+    if role == "tool" and not _is_content(content):
+        return format_result(content, on_loss=on_loss), {}
+    if not isinstance(content, list | tuple):
+        return content, {}
+    if role == "assistant" and is_stream(content):
+        return read_stream(content), _read_streamed_steps(content)
+
+    text, other_parts = _read_parts(content, by_assistant=role == "assistant")
+    extras: dict[str, Any] = {"parts": other_parts} if other_parts else {}
+    if any(is_partial(unwrap(part)) for part in other_parts):
+        extras[UNFINISHED] = "failed"
+    return text, extras
+
+
+def _drop_redundant(extras: Mapping[str, Any]) -> dict[str, Any]:
+    """Drop the sound beside a transcript, and the pieces that the sum of LangChain's chunks has beside its calls."""
+    kept = {name: value for name, value in extras.items() if name != "tool_call_chunks"}
+    if isinstance(audio := kept.get("audio"), Mapping):
+        kept["audio"] = {name: value for name, value in audio.items() if name != "data"}
+    return kept
+
+
+def _select_reply_fields(message: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a reply's fields besides its role and content. Unknown ones lose whatever repeats the request."""
+    known, unknown = {}, {}
+    for name, value in message.items():
+        if name not in _KEPT_WHOLE:
+            unknown[name] = value
+        # Of our own names, only those in `_REPLY_FIELD_TYPES` pass: nothing is an instance of `()`.
+        elif name not in _OWN_FIELDS or (value and isinstance(value, _REPLY_FIELD_TYPES.get(name, ()))):
+            known[name] = value
+    return {**known, **strip_request(unknown)}
+
+
+def _has_broken_off(reply: Any, message: Mapping[str, Any]) -> bool:
+    """Tell whether a stream has ended within a call. Clients raise nothing if a relay closes it cleanly."""
+    if has_reason(reply):
+        return False
+    if message.get("tool_call_chunks"):  # The sum of LangChain's chunks, whose `tool_calls` are guesses.
+        return ends_within_call([message])
+    return is_stream(message.get("content")) and ends_within_call(message["content"])
+
+
+def _read_streamed_steps(events: Sequence[Any]) -> dict[str, Any]:
+    """Return the metadata for a stream's calls: the open ones, and those that its SDK has run, with their results."""
+    items = join_streamed_items(events)
+    fields = {"tool_calls": format_open_calls(items), "parts": format_finished(list_finished(items))}
+    return {name: value for name, value in fields.items() if value}
+
+
+def _is_content(value: object) -> bool:
+    """Tell whether a value is a text, a list of parts or missing."""
+    if isinstance(value, list | tuple):
+        return all(isinstance(part, str | Mapping | None) for part in value)
+    return isinstance(value, str | None)
+
+
+def _read_parts(content: Any, *, by_assistant: bool) -> tuple[str, list[Any]]:
+    """Return the text of a list of parts, and the parts that go into the metadata. Raises ValueError."""
+    text, other_parts = join_parts(flatten_content(content) if by_assistant else content, by_assistant=by_assistant)
+    if not text and not _is_content(content):
+        detail = "a part of a message must be a text or an object"
+        raise ValueError(detail)
+    return text, other_parts
+
+
+def _complete_result(message: dict[str, Any]) -> dict[str, Any]:
+    """Repair a result's text, and record the hits in it as `given`, so that an undo or an erasure finds them."""
+    if not isinstance(message.get("text"), str):
+        return message
+    given = [{"id": hit["id"], "version": hit["version"]} for hit in find_hits(message["text"])]
+    sources = {"given": given} if given and not message.get("given") else {}
+    return {**message, "text": fit_result(message["text"]), **sources}
+
+
+def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict[str, Any]:
+    """Select the metadata. An oversized call keeps its id and name, and an oversized result its id and its ends.
+
+    Tools run with the stored arguments. Those that would change, such as a file in Base64, are stored as JSON text.
+    """
+    if not fields:
+        return {}
+
+    # This drops Base64 and, beyond a megabyte, the largest fields. Either may hit a call or a result.
+    extras = select_extras(fields)
+    calls, finished = _list_plain_calls(fields), _list_plain_finished(fields)
+
+    # If the selection has damaged finished calls or dropped results, store them in a plain form that fits.
+    if [step.call for step in finished] != [step.call for step in _list_plain_finished(extras)]:
+        fitted = _fit_finished(finished)
+        # A finished call may be among `calls`, too. Both copies must stay equal, or it would count as not yet run. The
+        # key is its (id, name, arguments).
+        shortened = {(*old.call.values(),): new.call for old, new in zip(finished, fitted, strict=True)}
+        calls = [shortened.get((*call.values(),), call) for call in calls]
+        extras = select_extras({**_drop_call_fields(extras), "parts": format_finished(fitted)})
+    elif "parts" in fields and "parts" not in extras and (results := _cut_results(fields["parts"])):
+        return select_extras({**extras, "parts": results})
+
+    return _restore_calls(extras, calls, offers_calls=offers_calls)
+
+
+def _restore_calls(extras: dict[str, Any], calls: list[dict[str, str]], *, offers_calls: bool) -> dict[str, Any]:
+    """Return selected extras with a message's open calls, as `tool_calls` if the selection has damaged them."""
+    if not calls or calls == list_calls(extras):
+        return extras
+
+    others = _drop_call_fields(extras)
+    fitted_calls = _fit_calls(calls)
+    if fitted_calls != [*map(format_call, calls)]:  # some have lost their arguments
+        others |= {UNFINISHED: "cut"} if offers_calls else {LOST_ARGUMENTS: True}
+    return select_extras({**others, "tool_calls": fitted_calls})
+
+
+def _drop_call_fields(extras: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in extras.items() if name not in CALL_FIELDS}
+
+
+def _list_plain_calls(fields: Mapping[str, Any]) -> list[dict[str, str]]:
+    """Return the calls in a message's fields, or none if JSON cannot hold their arguments."""
+    try:
+        return list_calls(fields)
+    except (TypeError, ValueError, RecursionError):
+        return []
+
+
+def _list_plain_finished(fields: Mapping[str, Any]) -> list[Finished]:
+    """Return the finished calls in a message's fields, or none if JSON cannot hold their arguments."""
+    try:
+        return list_finished(list_items(fields))
+    except (TypeError, ValueError, RecursionError):
+        return []
+
+
+def _fit_finished(finished: Sequence[Finished]) -> list[Finished]:
+    """Cut finished calls and their results, so that they leave room for a reply's words and open calls."""
+    arguments = format_results([step.call["arguments"] for step in finished], RESULT_BYTES // 8)
+    texts = format_results([step.outcome.text for step in finished], RESULT_BYTES // 2)
+    return [
+        Finished({**call, "arguments": own_arguments}, outcome._replace(text=text))
+        for (call, outcome), own_arguments, text in zip(finished, arguments, texts, strict=True)
+    ]
+
+
+def _fit_calls(calls: list[dict[str, str]]) -> list[dict[str, Any]]:
+    """Return calls as OpenAI's `tool_calls`. If they do not fit into a message, the largest lose their arguments."""
+    formatted = [*map(format_call, calls)]
+    excess = measure_json(formatted) - (RESULT_BYTES - _SPARE_BYTES)
+    for call in sorted(formatted, key=measure_json, reverse=True):
+        if excess > 0:
+            excess -= measure_json(call["function"]["arguments"]) - measure_json("{}")
+            call["function"]["arguments"] = "{}"
+    return formatted
+
+
+def _cut_results(parts: object) -> list[dict[str, Any]]:
+    """Return the results among parts, each with a text as its content. Together they fit into a message."""
+    results = [*filter(is_result, map(unwrap, parts))] if isinstance(parts, list) else []
+    content_fields = [*map(find_content_field, results)]
+    contents = [result.get(name, "") for result, name in zip(results, content_fields, strict=True)]
+    texts = format_results(contents, RESULT_BYTES - _SPARE_BYTES * 2)
+    return [
+        {**result, name: text, FAILURE: read_failure(result)}
+        for result, name, text in zip(results, content_fields, texts, strict=True)
+    ]
+
+
+def _mark_unfinished(message: dict[str, Any], ending: Ending | None) -> dict[str, Any]:
+    """Mark a reply that must not settle anything. Words that were cut at their limit, or refused, are an answer."""
+    metadata = message.get("metadata", {})
+    if ending in _OPEN_ENDINGS or (ending and list_calls(metadata)):
+        return {**message, "metadata": {**metadata, UNFINISHED: ending}}
+    return message
+
+
+def _move_reasoning_to_metadata(message: dict[str, Any]) -> dict[str, Any]:
+    """Move leading reasoning from a message's text to its metadata. Some servers leave it in the text."""
+    reasoning, speech = split_leading_reasoning(message["text"])
+    if speech == message["text"]:
+        return message
+    metadata = message.get("metadata", {})
+    name = "inline_thinking" if "thinking" in metadata else "thinking"
+    metadata = {**metadata, **select_extras({name: reasoning})}
+    return {**message, "text": speech or NO_WORDS, **({"metadata": metadata} if metadata else {})}
+
+
+def _is_known_silence(message: Mapping[str, Any], content: Any, metadata: Mapping[str, Any]) -> bool:
+    """Tell whether a reply without text has only tool calls or reasoning, was blocked, or is plainly empty."""
+    if list_calls(metadata) or _list_plain_finished(metadata) or explains_silence(metadata):
+        return True
+    if is_stream(content):
+        return explains_silent_stream(content)
+    if metadata.get("parts"):  # a part of an unknown kind may hold the words
+        return False
+    # Plainly empty: the field for the words is there, or no unknown field could hold them.
+    return "content" in message or "text" in message or message.keys() - {"role"} <= {*_API_FIELDS, *_OWN_FIELDS}

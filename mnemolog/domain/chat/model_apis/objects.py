@@ -1,0 +1,100 @@
+"""Convert the objects of model SDKs to plain data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.finish_reasons import classify_reason, find_reason
+from mnemolog.domain.chat.model_apis.streamed_calls import ends_within_call
+
+_LANGCHAIN_ROLES = {
+    "human": "user",
+    "ai": "assistant",
+    "AIMessageChunk": "assistant",
+    "system": "system",
+    "tool": "tool",
+}
+_LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "invalid_tool_calls", "tool_call_chunks", "tool_call_id")
+_JOINED_STREAMS = ("ParsedMessage", "ParsedBetaMessage", "ParsedChatCompletion")
+"""What the stream helpers of Anthropic and OpenAI return, even if the stream has broken off."""
+_MAX_DEPTH = 8
+_SDKS_WITH_ALIASES = ("anthropic.", "openai.")
+"""Their objects have fields such as `from_`, which a request must have as `from`."""
+
+
+def dump_nested(value: Any, depth: int = 0) -> Any:
+    """Return a value with each nested SDK object replaced by a dict of its fields."""
+    if type(value) is str:  # Most values are, and the checks below are slow.
+        return value
+
+    value = dump_object(value)
+    if depth < _MAX_DEPTH and isinstance(value, list | tuple):
+        return [dump_nested(element, depth + 1) for element in value]
+    if depth < _MAX_DEPTH and isinstance(value, Mapping):
+        return {name: dump_nested(field, depth + 1) for name, field in value.items()}
+    return value
+
+
+def dump_object(value: Any) -> Any:
+    """Return an SDK object as a dict of its fields, and a message of LangChain with a role. Other values stay."""
+    if hasattr(value, "model_dump"):
+        # Importing pydantic for `isinstance` would slow down the client's start.
+        is_pydantic = hasattr(type(value), "__pydantic_serializer__")
+        value = _dump_model(value) if is_pydantic else value.model_dump(mode="json", exclude_none=True)
+
+    if isinstance(value, Mapping) and "additional_kwargs" in value and str(value.get("type")) in _LANGCHAIN_ROLES:
+        return _convert_langchain_message(value)
+    return value
+
+
+def is_joined_stream(reply: object) -> bool:
+    """Tell whether an SDK may have joined a reply from chunks. It then looks whole, even if its stream broke off."""
+    return _get_class_name(reply) in (*_JOINED_STREAMS, "AIMessageChunk")
+
+
+def _dump_model(model: Any) -> Any:
+    aliases = {"by_alias": True} if type(model).__module__.startswith(_SDKS_WITH_ALIASES) else {}
+    # SDKs build their objects without validation, so a compatible server's field may have another type.
+    fields = model.model_dump(exclude_none=True, warnings=False, **aliases)
+    if not isinstance(fields, dict):  # A root model.
+        return fields
+
+    if _get_class_name(model) in _JOINED_STREAMS and _may_end_within_call(fields):
+        fields["stop_reason"] = "error"
+    if "role" in fields and hasattr(model, "content"):
+        return {"content": None, **fields}
+    return fields
+
+
+def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert fields like `{"type": "ai", "content": "Hi", "response_metadata": {"finish_reason": "stop"}}`."""
+    message: dict[str, Any] = {"role": _LANGCHAIN_ROLES[str(fields["type"])]}
+    for name in _LANGCHAIN_FIELDS:
+        message[name] = fields.get(name)
+
+    # A regular reason matters only as a sign that streamed calls are whole, or that an empty reply is complete.
+    reason = find_reason(fields.get("response_metadata"))
+    if reason and (classify_reason(reason) or fields.get("tool_call_chunks") or not fields.get("content")):
+        message["finish_reason"] = reason
+    if fields.get("status") == "error":
+        message["status"] = "error"
+    return message
+
+
+def _get_class_name(value: object) -> str:
+    """Return the name of a value's class, without type arguments as in `ParsedMessage[Order]`."""
+    return type(value).__name__.partition("[")[0]
+
+
+def _may_end_within_call(response: Mapping[str, Any]) -> bool:
+    """Tell whether a joined stream has no reason, and ends with a call that may be cut. Anthropic closes cut JSON."""
+    if find_reason(response):
+        return False
+    match response:
+        case {"content": [*_, {"type": "tool_use"}]}:
+            return True
+        case {"choices": _}:
+            return ends_within_call([response])
+        case _:
+            return False

@@ -1,0 +1,90 @@
+"""Read what a tool call has come to, in the form of any API: what the tool returned, and whether it failed.
+
+An SDK that runs tools by itself, such as Vercel's, puts their results into the reply. Those calls are *finished*.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Literal, NamedTuple
+
+from mnemolog.domain.chat.model_apis import calls
+from mnemolog.domain.chat.model_apis.calls import Item
+from mnemolog.domain.chat.model_apis.parts import join_parts
+from mnemolog.domain.chat.model_apis.results import OnLoss, format_result
+
+Failure = Literal["failed", "denied"]
+FAILURE = "mnemolog.failure"
+"""The mark of a result whose call has not succeeded. Its value is a `Failure`."""
+_FAILURES: Mapping[str, Failure] = {
+    **dict.fromkeys(("error", "failed"), "failed"),  # The `status` of Bedrock, LangChain and OpenAI's Responses.
+    # Vercel's types of parts, events and outputs, and the states of its UI messages.
+    **dict.fromkeys(("tool-error", "tool-input-error", "tool-output-error"), "failed"),
+    **dict.fromkeys(("output-error", "error-text", "error-json"), "failed"),
+    **dict.fromkeys(("denied", "tool-output-denied", "output-denied", "execution-denied"), "denied"),
+}
+_FAILED_OUTPUTS = ("error-text", "error-json", "execution-denied")
+
+
+class Outcome(NamedTuple):
+    """The text of a result, and its `failure`, if any."""
+
+    text: str
+    failure: Failure | None = None
+
+
+class Finished(NamedTuple):
+    """A `call` as `read_call` returns it, with its outcome."""
+
+    call: dict[str, str]
+    outcome: Outcome
+
+
+def read_outcome(result: Item) -> Outcome:
+    """Return the outcome in a result, in a denial, or in a call that holds its own result."""
+    return Outcome(read_result(result), read_failure(result))
+
+
+def read_result(result: Item, *, on_loss: OnLoss | None = None) -> str:
+    """Return the text of a result. That of a denial is the person's reason."""
+    if calls.is_denied(result):
+        return str(result.get("approval", result).get("reason") or "")
+
+    content = result.get(calls.find_content_field(result), "")
+    if isinstance(content, list):
+        text, other_parts = join_parts(content, by_assistant=False)
+        content = content if other_parts else text
+    return content if isinstance(content, str) else format_result(content, on_loss=on_loss)
+
+
+def read_failure(result: Item) -> Failure | None:
+    """Return the failure that a result, or the metadata of its message, reports."""
+    if calls.is_denied(result):
+        return "denied"
+    if result.get("is_error") or result.get("isError"):
+        return "failed"
+
+    labels = [result.get(name) for name in (FAILURE, "status", "state", "type")]
+    if "toolCallId" in result and isinstance(result.get("output"), Mapping):
+        labels.append(result["output"].get("type"))
+    return next((_FAILURES[label] for label in labels if isinstance(label, str) and label in _FAILURES), None)
+
+
+def find_failures(results: Mapping[str, object]) -> dict[str, Failure]:
+    """Return the failures among tools' values, by key. Only Vercel's outputs count: a `status` may be an order's."""
+    kinds = {key: value.get("type") for key, value in results.items() if isinstance(value, Mapping)}
+    return {key: _FAILURES[str(kind)] for key, kind in kinds.items() if kind in _FAILED_OUTPUTS}
+
+
+def list_finished(items: Iterable[Item]) -> list[Finished]:
+    """Return the calls of the program's own tools whose results are in the same reply."""
+    return [Finished(calls.read_call(call), read_outcome(result)) for call, result in calls.pair_finished(items)]
+
+
+def format_finished(finished: Iterable[Finished]) -> list[dict[str, Any]]:
+    """Return finished calls as parts in one plain form, from which `list_finished` reads them again."""
+    parts: list[dict[str, Any]] = []
+    for call, (text, failure) in finished:
+        result = {"type": "tool_result", "id": call["id"], "name": call["name"], "output": text}
+        parts += [{"type": "tool_call", **call}, {**result, FAILURE: failure} if failure else result]
+    return parts

@@ -1,0 +1,219 @@
+"""Make any result of a tool a text that can be stored. The tool has run, so a refusal would make it run again."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from enum import Enum
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.events import join_pieces
+from mnemolog.domain.chat.model_apis.objects import dump_object
+from mnemolog.domain.chat.model_apis.result_values import FailedRead, describe_value, unpack_value
+from mnemolog.domain.values.sizes import COMMAND_LIMIT, FACT_VALUE_LIMIT
+
+RESULT_BYTES = 1_000_000
+"""What stays of a result that is too large for a message, as JSON."""
+_SEAL_BYTES = 256
+"""What the sequencer adds to a message's fact: a salt, a digest, its number and its question's id."""
+_FIELD_BYTES = 10_000
+"""What a result's message takes in a command besides its text and its call's id. Most of it is for `given`."""
+RESULT_FIELDS = ("messages", "results")
+"""The fields of a request or an event that may hold results. Broken text in them is repaired, not rejected."""
+_MOST_CHARACTER_BYTES = 6  # a control character, which JSON writes as \u0001
+_PLACEHOLDER_BYTES = 100  # room for "[… 1,234 characters are not stored …]"
+_MOST_BROKEN_SHARE = 0.1
+"""Text in an old encoding has a few bytes that are no UTF-8. Compressed data has about four in ten."""
+OnLoss = Callable[[str, Exception | None], object]
+"""Is told the name of a type whose value cannot be written, and the error if reading it has raised one."""
+_Bytes = bytes | bytearray | memoryview
+_Scalar = str | int | float | None
+_MIME_FIELDS = ("mime_type", "mimeType", "media_type", "mediaType")
+_SIGNATURES = {
+    **dict.fromkeys(("iVBORw0KGgo", "/9j/4", "R0lGOD"), "image"),  # PNG, JPEG, GIF
+    **dict.fromkeys(("SUQz", "T2dnUw"), "audio"),  # MP3, Ogg
+    **dict.fromkeys(("JVBERi0", "UklGR"), "file"),  # PDF, and RIFF, which holds WebP or WAV
+}
+"""The first bytes of file formats, in Base64. Other Base64 may be a cursor or a key that the model must pass on."""
+_BASE64 = r"[\w+/-]{1000,}+=*"
+# As in "data:image/png;base64,iVBOR…", or "iVBOR…" alone.
+_MEDIA = re.compile(
+    rf"data:(?P<type>\w++)/[^,\s]{{1,200}};base64,{_BASE64}|(?<![\w+/-])(?P<start>{'|'.join(_SIGNATURES)}){_BASE64}",
+    re.ASCII,
+)
+
+
+def format_result(result: Any, room: int | None = None, *, on_loss: OnLoss | None = None) -> str:
+    """Return a text as it is, and anything else as JSON, but without media and within `room` bytes. Never raises.
+
+    A value that cannot be written becomes a placeholder. `on_loss` is called once for each such type.
+    """
+    if not isinstance(result, str):
+        writer = _ResultWriter()
+        result = writer.write(result)
+        if on_loss:
+            for type_name, error in writer.losses.items():
+                on_loss(type_name, error)
+    return fit_result(_MEDIA.sub(lambda media: _name_media(media["type"] or _SIGNATURES[media["start"]]), result), room)
+
+
+def format_results(results: Sequence[Any], room: int) -> list[str]:
+    """Return the texts of results that are stored together. If they do not fit into `room`, the longest are cut."""
+    texts = [*map(format_result, results)]
+
+    # From the shortest on, each text may take an equal share of what is left. The first that exceeds it sets the limit.
+    for place, size in enumerate(sorted(map(measure_json, texts))):
+        share = room // (len(texts) - place)
+        if size > share:
+            return [fit_result(text, share) for text in texts]
+        room -= size
+    return texts
+
+
+def format_request(results: Mapping[str, Any], other_fields: Any = None) -> dict[str, str]:
+    """Return the texts of results by their calls' keys, so that they fit into one request with its other fields."""
+    room = COMMAND_LIMIT - measure_json([*results, other_fields]) - _FIELD_BYTES * (len(results) + 1)
+    return dict(zip(results, format_results([*results.values()], max(room, RESULT_BYTES)), strict=True))
+
+
+def fit_beside(text: str, other_fields: Mapping[str, Any]) -> str:
+    """Return a result's text whole if its message can be stored with these fields, and else cut."""
+    room = FACT_VALUE_LIMIT - _SEAL_BYTES - measure_json(other_fields)
+    return text if measure_json(text) <= room else fit_result(text, min(room, RESULT_BYTES))
+
+
+def fit_result(text: str, room: int | None = None) -> str:
+    """Return a text without halves of surrogate pairs. Beyond `room` bytes, it loses its middle, and says so.
+
+    Without `room`, only a text that no message could hold is cut.
+    """
+    text = text if text.isascii() else join_pieces([text])
+    limit = FACT_VALUE_LIMIT if room is None else room
+    if len(text) * _MOST_CHARACTER_BYTES < limit or measure_json(text) <= limit:
+        return text
+    room = RESULT_BYTES if room is None else room
+
+    # Characters differ in size, so a first cut may not suffice.
+    fitted, length = text, len(text)
+    while length and (size := measure_json(fitted)) > room:
+        length = length * max(room - _PLACEHOLDER_BYTES, 0) // size
+        half = length // 2
+        fitted = f"{text[:half]} [… {len(text) - 2 * half:,} characters are not stored …] {text[len(text) - half :]}"
+    return fitted
+
+
+def measure_json(value: Any) -> int:
+    """Return the bytes that a value takes as JSON."""
+    return len(json.dumps(value, ensure_ascii=False, skipkeys=True, default=str).encode(errors="replace"))
+
+
+class _ResultWriter:
+    """Writes one result as JSON. A value that cannot be written costs only itself."""
+
+    def __init__(self) -> None:
+        self.losses: dict[str, Exception | None] = {}
+        self._entered: dict[int, object] = {}
+        """By id: the values that are being converted, and those that have led to a cycle."""
+        self._cycle_count = 0
+
+    def write(self, result: Any) -> str:
+        try:
+            self._entered[id(result)] = result
+            plain = self._convert(result, 0)
+            return plain if isinstance(result, _Bytes | BaseException) else json.dumps(plain, ensure_ascii=False)
+        except Exception:  # noqa: BLE001 # The program's own code has failed to describe the value.
+            return self._make_placeholder(result)
+
+    def _convert_member(self, value: Any, depth: int) -> Any:
+        """Convert a value within the result, or return a placeholder for it."""
+        if isinstance(value, str | float | None):
+            return value
+        if isinstance(value, FailedRead):  # The error's message may have a secret, so only the log gets it.
+            self.losses[type(value.source).__name__] = value.error
+            return f"[… reading further elements failed with {type(value.error).__name__} …]"
+        if id(value) in self._entered:
+            self._cycle_count += 1
+            return self._make_placeholder(value)
+
+        earlier_cycles = self._cycle_count
+        self._entered[id(value)] = value
+        try:
+            return self._convert(value, depth)
+        except Exception as error:
+            # Endless nesting may also branch, so it is given up at its root.
+            if isinstance(error, RecursionError) and depth > 1:
+                raise
+            return self._make_placeholder(value)
+        finally:
+            # Objects that refer to each other are written once, and not once for each path between them.
+            if self._cycle_count == earlier_cycles:
+                del self._entered[id(value)]
+
+    def _convert(self, value: Any, depth: int) -> Any:
+        """Return a value that JSON can hold, with placeholders for binary data."""
+        if isinstance(value, Enum):  # A tool's schema offers the values, so the model can pass this one back.
+            value = value.value
+        if not isinstance(value, _Scalar):
+            value = unpack_value(_dump_fields(value))
+
+        if isinstance(value, int):
+            str(value)  # Raises ValueError, as `json.dumps` would, if it has thousands of digits.
+        if isinstance(value, _Scalar):
+            return value
+        if isinstance(value, Mapping):
+            return self._convert_mapping(value, depth)
+        if isinstance(value, list | tuple):
+            return [self._convert_member(element, depth + 1) for element in value]
+        if isinstance(value, _Bytes):
+            return _decode_text(bytes(value))
+        if isinstance(value, BaseException):  # Its message alone may be empty, or read like a success.
+            return f"{type(value).__name__}: {value}".removesuffix(": ")
+
+        text = describe_value(value)
+        return self._make_placeholder(value) if text is None else text
+
+    def _convert_mapping(self, fields: Mapping[Any, Any], depth: int) -> dict[Any, Any]:
+        """Convert a mapping. Base64 beside a media type is that type's data."""
+        mime_type = next((fields[name] for name in _MIME_FIELDS if isinstance(fields.get(name), str)), "")
+
+        plain = {}
+        for name, value in fields.items():
+            key = name if isinstance(name, _Scalar) else str(name)
+            is_media = mime_type and isinstance(value, str) and re.fullmatch(_BASE64, value, re.ASCII)
+            plain[key] = _name_media(mime_type) if is_media else self._convert_member(value, depth + 1)
+        return plain
+
+    def _make_placeholder(self, value: object) -> str:
+        self.losses.setdefault(type(value).__name__, None)
+        return f"[the tool returned a {type(value).__name__} that cannot be written as JSON]"
+
+
+def _dump_fields(value: Any) -> Any:
+    """Dump an object as `dump_object` does. If pydantic fails on a model, dump each of its fields by itself."""
+    try:
+        return dump_object(value)
+    except Exception:
+        if not hasattr(type(value), "model_fields"):
+            raise
+
+    fields: dict[str, Any] = {}
+    for name in (*type(value).model_fields, *type(value).model_computed_fields, *(value.model_extra or ())):
+        try:
+            fields |= value.model_dump(include={name}, exclude_none=True, warnings=False)
+        except Exception:  # noqa: BLE001 # Its raw value could be a secret that the serializer would have hidden.
+            fields[name] = object()  # It becomes a placeholder.
+    return fields
+
+
+def _decode_text(content: bytes) -> str:
+    """Return bytes that are text, such as the output of a process, as that text. Others become a placeholder."""
+    if b"\0" in content:
+        return "[file]"
+    text = content.decode(errors="replace")
+    return text if text.count("\ufffd") <= len(text) * _MOST_BROKEN_SHARE else "[file]"
+
+
+def _name_media(mime_type: str) -> str:
+    kind = mime_type.partition("/")[0]
+    return f"[{kind}]" if kind in ("image", "audio", "video") else "[file]"

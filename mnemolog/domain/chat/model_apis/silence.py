@@ -1,0 +1,113 @@
+"""Tell whether a reply is known to have no text. If no reason shows, its text may be in an unknown field.
+
+A reply without words is stored if something explains that, and rejected otherwise, so that no answer is silently lost.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.events import is_boundary, open_event, read_event
+from mnemolog.domain.chat.model_apis.replies import is_chunk
+
+_TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
+"""Such as `tool_calls`, `server_tool_use` or `web_search_call`."""
+_REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
+_END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)  # such as `finish_reason` or `blockReason`
+# Such as `end_turn` or `MAX_TOKENS`.
+_USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
+# The names of fields and events that hold no words, such as `usageMetadata`, `safetyRatings` or `ping`.
+_BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
+_MAX_DEPTH = 4
+
+
+def explains_silence(metadata: Mapping[str, Any]) -> bool:
+    """Tell whether a converted message shows that its model called a tool, only reasoned, was blocked or just ended."""
+    parts = _list_parts(metadata)
+    kinds_by_part = [_list_kinds(part) for part in parts]
+    if _names_tool([*metadata, *(kind for names in kinds_by_part for kind in names)]) or _is_blocked(
+        [metadata, *parts]
+    ):
+        return True
+    if not parts:
+        return _only_ends(metadata)
+    return all(_names_reasoning(names) for names in kinds_by_part)
+
+
+def explains_silent_stream(events: Sequence[Any]) -> bool:
+    """Tell whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
+    kinds = [kind for event in events for kind in _list_kinds(event)]
+    if _names_tool(kinds) or _names_reasoning(kinds) or _is_blocked(events):
+        return True
+    is_known_format = any(is_chunk(event) or read_event(event) is not None for event in events)
+    return is_known_format or all(map(_is_empty, events))
+
+
+def _names_tool(names: Sequence[Any]) -> bool:
+    """Tell whether any name is that of a call, also of a tool that the provider runs."""
+    return any(_TOOL_USE.search(str(name)) for name in names)
+
+
+def _names_reasoning(names: Sequence[str]) -> bool:
+    return any(_REASONING.search(name) for name in names)
+
+
+def _is_blocked(holders: Sequence[Any]) -> bool:
+    """Tell whether a reply has an unusual finish reason. Providers keep adding reasons for their filters."""
+    for holder in holders:
+        for name, value in _iterate_fields(holder):
+            is_reason = _END_FIELD.fullmatch(str(name)) and isinstance(value, str)
+            if is_reason and value and not _USUAL_END.search(value):  # such as {"finishReason": "SAFETY"}
+                return True
+    return False
+
+
+def _only_ends(fields: Mapping[str, Any]) -> bool:
+    """Tell whether a reply has a finish reason, and no field that could hold text."""
+    has_reason = any(_END_FIELD.fullmatch(str(name)) for name in fields)
+    return has_reason and not any(_may_hold_text(str(name), value) for name, value in fields.items())
+
+
+def _may_hold_text(name: str, value: Any) -> bool:
+    return not _BOOKKEEPING.search(name) and bool(value) and not isinstance(value, int | float)
+
+
+def _is_empty(event: Any) -> bool:
+    """Tell whether an event of an unknown format cannot hold words, such as `{"type": "ping"}`."""
+    if not isinstance(event, Mapping):
+        return not event
+    name, payload = open_event(event)
+    # An event without a name is judged by the names of its fields.
+    if is_boundary(name) or _BOOKKEEPING.search(name or " ".join(map(str, event))):
+        return not payload.get("text")
+    return isinstance(delta := payload.get("delta"), Mapping) and _only_ends(delta)
+
+
+def _list_parts(metadata: Mapping[str, Any]) -> list[Any]:
+    return parts if isinstance(parts := metadata.get("parts"), list) else []
+
+
+def _list_kinds(part: Any) -> list[str]:
+    """Return the type and field names that describe a part's content, including nested ones, as in stream events.
+
+    `{"type": "block_start", "block": {"type": "thinking"}}` gives "block_start", "block" and "thinking".
+    """
+    if not isinstance(part, Mapping):
+        return []
+    kinds = [] if part.get("type") else [str(name) for name, field in part.items() if field]
+    for name, field in _iterate_fields(part):
+        if name in {"type", "event_type"} and isinstance(field, str):
+            kinds.append(field)
+        elif field and isinstance(field, Mapping):
+            kinds.append(str(name))
+    return kinds
+
+
+def _iterate_fields(holder: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
+    """Yield the name and value of each field, also of nested objects. Lists are not entered."""
+    if isinstance(holder, Mapping) and depth < _MAX_DEPTH:
+        for name, field in holder.items():
+            yield name, field
+            yield from _iterate_fields(field, depth + 1)

@@ -1,0 +1,333 @@
+"""Join the tool calls of a stream. Their arguments come in pieces, and some streams repeat a call when it is whole.
+
+An event can bring three things:
+
+- An *item* is a call or a result as a whole reply has it, though its arguments may still follow. From Anthropic:
+  `{"type": "content_block_start", "index": 1, "content_block": {"type": "tool_use", "id": "t1", "name": "pay"}}`
+- A *piece* is more text for the arguments of an earlier item:
+  `{"type": "content_block_delta", "index": 1, "delta": {"partial_json": "7}"}}`
+- A *fragment* has any of a call's id, name and arguments, and may begin a call or continue one. From Chat Completions:
+  `{"choices": [{"delta": {"tool_calls": [{"index": 0, "function": {"arguments": "7}"}}]}}]}`
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.chat.model_apis import calls
+from mnemolog.domain.chat.model_apis.calls import NEXT_STEP, Item
+from mnemolog.domain.chat.model_apis.events import is_piece, join_pieces, open_event, read_event
+from mnemolog.domain.chat.model_apis.parts import get_text
+from mnemolog.domain.chat.model_apis.replies import find_message, list_parts
+
+_INDEX_FIELDS = ("index", "output_index", "contentBlockIndex")
+_PIECE_FIELDS = ("delta", "toolUse", "partial_json", "arguments", "input", "inputTextDelta", "argsTextDelta")
+_OPENING = re.compile("(?:start|added|delta)$", re.IGNORECASE)
+"""The name of an event with an unfinished call, such as `content_block_start` or `response.output_item.added`."""
+_CLOSING = re.compile("(?:stop|done|end|completed|available|^tool-call)$", re.IGNORECASE)
+"""The name of an event that ends a call, such as `contentBlockStop` or `tool-input-available`."""
+_JSON_SYNTAX = re.compile(r'[{}"\\]')
+
+
+class _ObjectReader:
+    """Finds the end of a JSON object that arrives in pieces. Each character is read once."""
+
+    def __init__(self) -> None:
+        self.is_whole = False  # the pieces so far are valid JSON
+        self._has_ended = False  # the outermost brace has closed
+        self._piece_count = 0
+        self._depth = 0
+        self._is_in_string = False
+        self._escaped_place = -1
+        """The place of the character after a backslash, from the start of the piece that is read."""
+
+    def read(self, pieces: Sequence[str]) -> None:
+        """Read the pieces that have come since the last call."""
+        for place in range(self._piece_count, len(pieces)):
+            if self._has_ended:
+                self.is_whole = self.is_whole and not pieces[place].strip()
+            elif self._closes_object(pieces[place]):
+                self._has_ended = True
+                self.is_whole = _is_json("".join(pieces[: place + 1]))
+        self._piece_count = len(pieces)
+
+    def _closes_object(self, piece: str) -> bool:
+        """Scan the next piece, and tell whether it closes the outermost brace. Braces within strings do not count."""
+        for token in _JSON_SYNTAX.finditer(piece):
+            if token.start() == self._escaped_place:
+                continue
+            if token[0] == "\\":
+                self._escaped_place = token.end()
+            elif token[0] == '"':
+                self._is_in_string = not self._is_in_string
+            elif not self._is_in_string:
+                self._depth += 1 if token[0] == "{" else -1
+                if self._depth == 0:
+                    return True
+
+        # If the piece ends with a backslash, this gives 0: the next piece begins with an escaped character.
+        self._escaped_place -= len(piece)
+        return False
+
+
+class _Draft:
+    """A call, a result or the start of a step, with the pieces of arguments that have followed it."""
+
+    def __init__(self, item: dict[str, Any]) -> None:  # No data class: each hook loads this module.
+        self.item = item
+        self.pieces: list[str] = []
+        self.is_open = False
+        """Whether more of the call may follow."""
+        self._reader = _ObjectReader()
+
+    def merge(self, fragment: Item) -> None:
+        """Append a fragment's arguments, and take those of its other fields that are still missing."""
+        fields = dict(fragment)
+        arguments = calls.get_arguments(fragment)
+        if isinstance(arguments, str):
+            self.pieces.append(arguments)
+            fields = {name: value for name, value in fields.items() if value is not arguments}
+
+        self.item = fields | {name: value for name, value in self.item.items() if value}
+        _add_partial_arguments(self.item, fragment.get("partial_args") or fragment.get("partialArgs"))
+
+    def build(self) -> Item:
+        """Return the item with its joined pieces as arguments, unless an event has brought the whole arguments."""
+        if calls.get_arguments(self.item) or not self.pieces:
+            return self.item
+        return {**self.item, "arguments": join_pieces(self.pieces)}
+
+    def is_cut(self) -> bool:
+        """Tell whether a part of the arguments may be missing. JSON text shows that by itself."""
+        arguments = calls.get_arguments(self.build())
+        if isinstance(arguments, str) and not calls.has_free_text(self.item):
+            return not _is_json(arguments)
+        return self.is_open
+
+    def has_whole_arguments(self) -> bool:
+        """Tell whether the arguments are complete: pieces that form a JSON object, or an object that came parsed."""
+        if not self.pieces or not self.pieces[-1].rstrip().endswith("}"):
+            return any(isinstance(self.item.get(name), Mapping) for name in ("arguments", "args"))
+        self._reader.read(self.pieces)
+        return self._reader.is_whole
+
+
+class _Drafts:
+    """The calls and results of a stream so far, in their order."""
+
+    def __init__(self) -> None:
+        self.all: list[_Draft] = []
+        self._by_id: dict[str, _Draft] = {}
+        self._by_index: dict[int | None, _Draft] = {}  # under None is the newest call, for streams without indexes
+
+    def add_event(self, event: Item) -> None:
+        """Merge a stream event into the drafts: whole calls and results, call fragments, or a piece of arguments."""
+        name, payload = open_event(event)
+        index = _get_index(payload) if name else None
+        if name and read_event(event):  # words: the model has seen the results before them
+            self._add_item(NEXT_STEP, index)
+            return
+
+        if payload.get("incomplete") is True:  # Anthropic disowns this block. A fallback model may go on after it.
+            if draft := self._by_index.pop(index, None):
+                draft.item = {}
+            return
+
+        items, fragments = _split_event(name, payload)
+        known_count = len(self.all)
+        for item in items:
+            if name == "content_block_start" and self._reuses_id(item, index):
+                self._begin({**item}, index)
+                self._by_id[calls.get_id(item)] = _Draft({})  # Two calls have this id, so it names neither.
+            else:
+                self._add_item(item, index)
+        for fragment in fragments:
+            self._add_fragment(fragment, index).is_open = not _has_parsed_arguments(fragment)
+        if is_piece(name) and not items and not fragments:
+            self._add_piece(payload, index)
+        self._track_boundary(name, payload, self.all[known_count:])
+
+    def _reuses_id(self, item: Item, index: int | None) -> bool:
+        """Tell whether a call at a new index has the id of an earlier call."""
+        return index not in self._by_index and calls.is_call(item) and calls.get_id(item) in self._by_id
+
+    def _track_boundary(self, name: str, event: Item, new_drafts: Sequence[_Draft]) -> None:
+        """Record which calls an event opens or closes."""
+        if _OPENING.search(name):
+            for draft in new_drafts:
+                draft.is_open = not calls.get_arguments(draft.item)
+        elif _CLOSING.search(name) and (closed := self._find_draft(event, _get_index(event))):
+            closed.is_open = False
+
+    def _find_draft(self, event: Item, index: int | None) -> _Draft | None:
+        return self._by_id.get(calls.get_id(event)) if index is None else self._by_index.get(index)
+
+    def _add_item(self, item: Item, index: int | None) -> None:
+        """Add the start of a step, a result or a call. A call with a known id updates its draft."""
+        if item is NEXT_STEP:
+            if self.all and self.all[-1].item != NEXT_STEP:
+                self.all.append(_Draft({**item}))
+        elif calls.is_result(item):
+            self.all.append(_Draft({**item}))
+        elif not (call_id := calls.get_id(item)) or str(item.get("type")).endswith(("chunk", "delta")):
+            self._add_fragment(item, index).is_open = _will_continue(item)
+        elif draft := self._by_id.get(call_id):
+            draft.item |= {name: value for name, value in item.items() if value}
+            draft.is_open = _will_continue(item)
+        else:
+            self._begin({**item}, index).is_open = _will_continue(item)
+
+    def _add_fragment(self, fragment: Item, index: int | None) -> _Draft:
+        """Merge a fragment into its call, or begin a new call with it. Return that call."""
+        own_index = _get_index(fragment)
+        if own_index is not None:
+            index = own_index
+        call_id = calls.get_id(fragment)
+        name = fragment.get("name")
+
+        draft = self._by_id.get(call_id) if index is None and call_id else self._by_index.get(index)
+        is_whole = bool(draft and name and draft.has_whole_arguments())
+        if draft is None or (name and _begins_another_call(fragment, draft, is_whole=is_whole)):
+            draft = self._begin({}, index, call_id)
+        elif is_whole:  # The stream repeats a call that it has finished.
+            return draft
+
+        draft.merge(fragment)
+        return draft
+
+    def _add_piece(self, event: Item, index: int | None) -> None:
+        """Append a piece of arguments to its call. It may be nested: `{"delta": {"toolUse": {"input": "7}"}}}`."""
+        draft = self._find_draft(event, index)
+        piece: Any = event
+        while isinstance(piece, Mapping):
+            piece = next((piece[name] for name in _PIECE_FIELDS if piece.get(name)), None)
+        if draft and isinstance(piece, str):
+            draft.pieces.append(piece)
+
+    def _begin(self, item: dict[str, Any], index: int | None, call_id: str = "") -> _Draft:
+        draft = self._by_index[index] = self._by_index[None] = _Draft(item)
+        if call_id := call_id or calls.get_id(item):
+            self._by_id[call_id] = draft
+        self.all.append(draft)
+        return draft
+
+
+def join_streamed_calls(events: Sequence[Any]) -> list[dict[str, Any]]:
+    """Return the calls in a stream that the program must run, as OpenAI's `tool_calls`."""
+    return format_open_calls(join_streamed_items(events))
+
+
+def join_streamed_items(events: Sequence[Any]) -> list[Item]:
+    """Return the calls and results in a stream, as the parts of a whole reply."""
+    return [draft.build() for draft in _read_drafts(events)]
+
+
+def format_open_calls(items: Sequence[Item]) -> list[dict[str, Any]]:
+    """Return the open calls among a stream's items, as OpenAI's `tool_calls`."""
+    open_calls = map(calls.read_call, calls.select_open_calls(items))
+    return [calls.format_call(call) for call in open_calls if call["name"]]
+
+
+def ends_within_call(events: Sequence[Any]) -> bool:
+    """Tell whether a stream that gives no reason for its end may lack a part of a call."""
+    drafts = _read_drafts(events)
+    items = [{**draft.build(), "is_cut": draft.is_cut()} for draft in drafts]
+    return any(call["is_cut"] for call in calls.select_open_calls(items))
+
+
+def _read_drafts(events: Sequence[Any]) -> list[_Draft]:
+    events = [event for event in events if isinstance(event, Mapping)]
+    # The stream helper of OpenAI's client passes each chunk on, and repeats its content in events of its own.
+    chunks = [event["chunk"] for event in events if isinstance(event.get("chunk"), Mapping)]
+    drafts = _Drafts()
+    for event in chunks or events:
+        drafts.add_event(event)
+    return drafts.all
+
+
+def _split_event(name: str, payload: Item) -> tuple[list[Item], list[Item]]:
+    """Return an event's items and its fragments. A chunk has the `name` ""."""
+    message = find_message(payload)
+    langchain_fragments = calls.list_field_calls(message, ["tool_call_chunks"])
+    fragments = calls.list_field_calls(message)
+
+    wraps_fragments = is_piece(name) and fragments
+    if name and not wraps_fragments and (calls.is_call(payload) or calls.is_result(payload)):
+        return [payload], langchain_fragments  # Nothing inside its arguments or its output is a call.
+    if langchain_fragments:  # The rest of such a chunk is a guess at the whole call, and the provider's own pieces.
+        return [], langchain_fragments
+    return [*_find_items(name, payload, message)], fragments
+
+
+def _has_parsed_arguments(fragment: Item) -> bool:
+    """Tell whether a fragment's arguments are an object, as Ollama's are. No more of them can follow."""
+    return any(isinstance(fragment.get(name), Mapping) for name in ("arguments", "args", "input"))
+
+
+def _will_continue(call: Item) -> bool:
+    """Tell whether Gemini announces more of a call."""
+    return bool(call.get("willContinue") or call.get("will_continue"))
+
+
+def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
+    """Yield the calls and results in an event's fields and in its message, and a new step for any words."""
+    # An event may hold a call in any field, such as `content_block` or `item`. Vercel's `data-…` and `raw` events carry
+    # the program's and the provider's own data.
+    candidates = [*event.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
+    parts = list_parts(message)
+    if any(map(get_text, parts)):
+        candidates += _list_past_results(event)
+    if message.get("role") == "tool":
+        candidates.append(message)
+
+    for part in (*candidates, *parts):
+        if (item := calls.unwrap(part)) and (calls.is_call(item) or calls.is_result(item)):
+            yield item
+        elif name == "start-step" or (not name and get_text(part)):
+            yield NEXT_STEP
+
+
+def _list_past_results(chunk: Item) -> list[Item]:
+    """Return the results of the calls that Google's client has run itself, and of which it attaches a history."""
+    history = chunk.get("automatic_function_calling_history") or chunk.get("automaticFunctionCallingHistory")
+    if not isinstance(history, list):
+        return []
+    messages = (find_message({**content, "role": "model"}) for content in history if isinstance(content, Mapping))
+    return [item for message in messages for item in map(calls.unwrap, list_parts(message)) if calls.is_result(item)]
+
+
+def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bool:
+    """Tell whether a piece with a name is a new call. Some servers give all calls one index, or repeat the name."""
+    if (call_id := calls.get_id(fragment)) and calls.get_id(draft.item):
+        return call_id != calls.get_id(draft.item)
+    if not draft.item.get("name"):
+        return "index" not in fragment
+    return is_whole or not draft.pieces or fragment["name"] != draft.item["name"]
+
+
+def _add_partial_arguments(call: dict[str, Any], partial_arguments: Any) -> None:
+    """Add the values that Gemini streams as `{"jsonPath": "$.city", "stringValue": "Os"}`. A path stays one key."""
+    for partial in partial_arguments if isinstance(partial_arguments, list) else ():
+        if isinstance(partial, Mapping) and isinstance(arguments := call.get("args") or {}, Mapping):
+            path = str(partial.get("json_path") or partial.get("jsonPath")).removeprefix("$.")
+            values = (value for name, value in partial.items() if str(name).lower().endswith("value"))
+            value = next((value for value in values if value is not None), None)
+            earlier = arguments.get(path)
+            if isinstance(earlier, str):
+                value = earlier + (value if isinstance(value, str) else "")
+            call["args"] = {**arguments, path: value}
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def _get_index(holder: Item) -> int | None:
+    return next((index for name in _INDEX_FIELDS if isinstance(index := holder.get(name), int)), None)

@@ -1,0 +1,144 @@
+"""Extract a message's speech, without tool calls, reasoning or recalled context. Only speech is recalled or learned."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED
+
+NO_WORDS = "\u2060"
+"""The stored content of a reply without text. A fact's content is never empty, and this character is invisible."""
+NEEDS_REPLY = "mnemolog.needs_reply"
+"""The metadata flag of 0.3.0 for a prompt that a guard may still block. It hides the prompt until the next message."""
+ABOUT_RULES = "mnemolog.about_rules"
+"""The metadata flag of a turn that sets, lists or drops a rule. As speech, it would repeat the rule and outlive it."""
+_SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
+# A context as mnemolog puts it into a prompt: `<recalled note="…">…</recalled>`. A block that was cut off ends at the
+# next empty line: a context has none.
+_RECALLED = re.compile(
+    r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
+)
+_REASONING_NAMES = "think|thinking|thought|reasoning"
+_REASONING_TAG = re.compile(rf"<(/?)(?:{_REASONING_NAMES})>", re.IGNORECASE)  # group 1 is "/" in a closing tag
+# `<think>…</think>`, or `<think>…` up to the end. Group 1 is the content.
+_LEADING_REASONING = re.compile(
+    rf"\s*+<(?:{_REASONING_NAMES})>(.*?)(?:</(?:{_REASONING_NAMES})>\s*+|\Z)", re.IGNORECASE | re.DOTALL
+)
+_ENCLOSING_PAIRS = frozenset({'""', "''", "\u201c\u201d", "\u2018\u2019", "«»", "「」", "()", "[]", "**"})
+# Such as `[image]`, `[Image #2]` or `[input_file]`.
+_PLACEHOLDER = re.compile(
+    r"\[(?:message|reasoning|(?:input_)?(?:image|audio|file)|photo|video|attachment)(?: #?\d+)?\]", re.IGNORECASE
+)
+
+
+def extract_speech(row: Mapping[str, Any]) -> str:
+    """Return what a person or an assistant said in a message's row, or "" if the message is not speech.
+
+    Left out are other roles, tool calls, reasoning, placeholders for pictures, contexts that a caller has put in,
+    turns about rules, and replies that their provider broke off.
+    """
+    if row["role"] not in _SPEAKING_ROLES:
+        return ""
+    metadata = row.get("metadata")
+    if metadata and (_is_machinery(metadata) or _has_mark(row, ABOUT_RULES) or _read_mark(row, UNFINISHED) == "failed"):
+        return ""
+    return strip_machinery(row["content"], by_assistant=row["role"] == "ASSISTANT")
+
+
+def needs_reply(row: Mapping[str, Any]) -> bool:
+    """Tell whether a message has the flag `NEEDS_REPLY`, and so is hidden until another message follows."""
+    return _has_mark(row, NEEDS_REPLY)
+
+
+def _has_mark(row: Mapping[str, Any], mark: str) -> bool:
+    return _read_mark(row, mark) is True
+
+
+def _read_mark(row: Mapping[str, Any], mark: str) -> object:
+    metadata = row.get("metadata") or ""
+    return json.loads(metadata).get(mark) if mark in metadata else None
+
+
+def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
+    """Remove recalled contexts and an assistant's reasoning from a text; return "" for a placeholder."""
+    speech = text
+    if "<" in speech:
+        speech = _RECALLED.sub("", speech)
+        speech = _strip_reasoning(speech) if by_assistant else speech
+    if speech == NO_WORDS or _PLACEHOLDER.fullmatch(speech.strip()):
+        return ""
+    return text if speech == text else speech.strip()  # an unchanged text keeps its white space
+
+
+def split_leading_reasoning(text: str) -> tuple[str, str]:
+    """Split a text into the content of its leading reasoning blocks and the rest. The last block may be cut off."""
+    reasoning = []
+    start = 0
+    while block := _LEADING_REASONING.match(text, start):
+        reasoning.append(block[1].strip())
+        start = block.end()
+    return "\n\n".join(filter(None, reasoning)), text[start:]
+
+
+def _strip_reasoning(text: str) -> str:
+    """Remove each pair of reasoning tags with its content. A lone tag within a sentence is a mention, and stays.
+
+    "<think>Hm.</think>Yes."  ->  "Yes."
+    "Hm.</think>Yes."         ->  "Yes."
+    "<think>Hm"               ->  ""
+    """
+    kept: list[str] = []
+    start = 0  # the text before this index has been kept or dropped
+    opening = None
+    backticks = counted_to = 0  # an odd number of backticks before a tag puts it within code
+    for tag in _REASONING_TAG.finditer(text):
+        if not tag[1]:  # an opening tag
+            opening = opening or tag
+        elif opening is not None:
+            kept.append(text[start : opening.start()])
+            start = tag.end()
+            opening = None
+        elif start == 0:  # a lone closing tag, and nothing has been removed yet
+            backticks += text.count("`", counted_to, tag.start())
+            counted_to = tag.start()
+            if not _is_mention(text, tag, is_in_code=backticks % 2 == 1):
+                start = tag.end()  # Some chat templates put the opening tag into the prompt.
+
+    rest = text[start:]
+    was_cut_off = opening is not None and rest.lstrip().startswith(opening[0])
+    return "".join(kept) + ("" if was_cut_off else rest)
+
+
+def _is_mention(text: str, tag: re.Match[str], *, is_in_code: bool) -> bool:
+    """Tell whether a lone closing tag is talked about: it stands between words, in code, or within quotes."""
+    before, after = text[tag.start() - 1 : tag.start()], text[tag.end() : tag.end() + 1]
+    if "\n" in (before, after):
+        return False
+    return before == " " or is_in_code or before + after in _ENCLOSING_PAIRS
+
+
+def _is_machinery(metadata: str | None) -> bool:
+    """Tell whether the metadata holds an item of the OpenAI Agents SDK that is not a message with words.
+
+    The item is JSON text within the JSON: `{"format": "openai-agents", "item": "{…}"}`.
+    """
+    if not metadata or '"item"' not in metadata:
+        return False
+    try:
+        item = json.loads(json.loads(metadata)["item"])
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return False
+    if not isinstance(item, dict):
+        return False
+
+    kind = str(item.get("type", "message"))
+    if kind != "message":  # A caller's own metadata may have an `item`, too, such as a product with a type.
+        return '"openai-agents"' in metadata or kind == "reasoning" or kind.endswith(("_call", "_output"))
+
+    parts = item.get("content")
+    if "role" not in item or not isinstance(parts, list):
+        return False
+    return not any(isinstance(part, dict) and (part.get("text") or part.get("refusal")) for part in parts)

@@ -1,0 +1,115 @@
+"""Group the messages of a conversation into turns.
+
+1. A turn begins with a message of the user: its question.
+2. A reply belongs to the question that it names. Any other message belongs to the last question before it.
+3. A pending message is hidden until a step, a note or an answer names it. Those of one batch are accepted together.
+4. Any later message can accept a batch, too. That is for a question which has reached its model, but got no reply.
+
+A *step* is a reply with a tool call, or a tool's result. A *note* is a hidden message without words, which mnemolog
+stores for its own bookkeeping.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from mnemolog.domain.chat.bookkeeping import is_note
+from mnemolog.domain.chat.speech import NO_WORDS
+from mnemolog.domain.chat.steps import is_step
+
+PENDING = "mnemolog.pending"
+"""The metadata key of a message that a guard may still stop: true, or the name of its batch."""
+ACCEPTS = "mnemolog.accepts"
+"""The metadata key of a message that accepts the batch of pending messages with this name."""
+FOLLOWS = "mnemolog.follows"
+"""The metadata key of a relayed question for the message that stood before it in its request."""
+_TIMESTAMP_CHARACTERS = len("00000000-0000")  # the start of an id, which is its time in ms
+_Item = TypeVar("_Item")
+_Row = TypeVar("_Row", bound=Mapping[str, Any])
+
+
+def split_turns(rows: Sequence[_Row]) -> list[list[_Row]]:
+    """Return the turns of messages that are given in the order of storing."""
+    return _split(rows, lambda row: (row["id"], row["role"], row.get("question")))
+
+
+def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[_Item]:
+    """Move each reply under its question. `describe` returns a message's id, its role and the id of its question.
+
+    A reply is stored after later questions if turns overlap, or if it was regenerated.
+    """
+    return [item for turn in _split(items, describe) for item in turn]
+
+
+def order_rows(rows: Sequence[_Row]) -> list[_Row]:
+    """Return rows with each reply under its question."""
+    return [row for turn in split_turns(rows) for row in turn]
+
+
+def _split(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[list[_Item]]:
+    """Group items by their question. Replies to questions from before the first item come first."""
+    turns: dict[str, list[_Item]] = {}
+    older_turns: dict[str, list[_Item]] = {}
+    first_timestamp = describe(items[0])[0][:_TIMESTAMP_CHARACTERS] if items else ""
+    last_question = ""  # the key of the messages before the first question
+
+    for item in items:
+        identifier, role, question = describe(item)
+        if role.upper() == "USER":
+            question = last_question = identifier
+        elif question and question not in turns and question[:_TIMESTAMP_CHARACTERS] <= first_timestamp:
+            # Ids begin with their timestamp, so this question precedes all items. A later one would be erased.
+            older_turns.setdefault(question, []).append(item)
+            continue
+        turns.setdefault(question or last_question, []).append(item)
+
+    return [*(older_turns[question] for question in sorted(older_turns)), *turns.values()]
+
+
+def get_pending_batch(row: Mapping[str, Any]) -> str | None:
+    """Return the name of a pending message's batch, which for a single message is its id. None for other messages."""
+    batch = read_metadata(row, PENDING)
+    if batch is True:
+        batch = row["id"]
+    return batch if isinstance(batch, str) else None
+
+
+def read_metadata(row: Mapping[str, Any], key: str) -> object:
+    """Return one value of a stored message's metadata, or None."""
+    metadata = row.get("metadata") or ""
+    return json.loads(metadata).get(key) if key in metadata else None  # the substring test saves parsing most rows
+
+
+def find_pending(rows: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Return the ids of the pending messages that none of the `rows` accepts. An empty reply accepts nothing."""
+    batch_by_id = {row["id"]: batch for row in rows if (batch := get_pending_batch(row))}
+
+    accepted = set()
+    for row in rows:
+        is_reply = row.get("question") in batch_by_id and row["id"] not in batch_by_id
+        if is_reply and not _is_empty_reply(row):
+            accepted.add(batch_by_id[row["question"]])
+        if isinstance(named_batch := read_metadata(row, ACCEPTS), str):
+            accepted.add(named_batch)
+    return {identifier for identifier, batch in batch_by_id.items() if batch not in accepted}
+
+
+def _is_empty_reply(row: Mapping[str, Any]) -> bool:
+    return row["content"] == NO_WORDS and not is_step(row) and not is_note(row)
+
+
+def list_speaking(rows: Sequence[_Row]) -> list[_Row]:
+    """Return the rows whose words count: none that is withdrawn, and no step of a question that is."""
+    abandoned_steps: set[str] = set()
+    for turn in split_turns(rows):
+        if turn[0]["role"] == "USER" and turn[0].get("withdrawn"):
+            abandoned_steps.update(row["id"] for row in turn if is_step(row))
+    return [row for row in rows if not row.get("withdrawn") and row["id"] not in abandoned_steps]
+
+
+def drop_pending(rows: Sequence[_Row]) -> list[_Row]:
+    """Return the rows without the pending messages that none of them accepts."""
+    pending_ids = find_pending(rows)
+    return [row for row in rows if row["id"] not in pending_ids]

@@ -1,0 +1,1 @@
+"""Published CloudEvents, and their translation into commands."""

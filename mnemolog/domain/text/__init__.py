@@ -1,0 +1,1 @@
+"""Rules about plain texts: encodings, normal forms, plurals, and masking secrets."""

@@ -1,0 +1,117 @@
+"""Find a phrase in a text, whatever its case, its line breaks, its hyphens and its quotation marks.
+
+A text *resembles* a phrase if it has the phrase as a search would see it: with other accents, with other punctuation
+between its words, or with its digits in other groups.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+from mnemolog.domain.text.normal_forms import iterate_slices, normalize_unicode
+from mnemolog.projections.words.splitting import HAN, UNSPACED, extract_letters, find_words, normalize_text
+
+_QUOTATION_MARK = re.compile("['`\u00ab\u00b4\u00bb\u02bc\u2018-\u201f\u2032\u2033\u2039\u203a\u300c-\u300f]")
+"""Apostrophes, backticks, guillemets, curly quotes, primes and CJK corner brackets."""
+_HYPHEN = re.compile("[\u2010-\u2015\u2212]")
+"""Unicode's hyphens and dashes, and the minus sign."""
+_INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")
+"""The soft hyphen, zero-width characters, direction marks and the byte order mark."""
+_QUOTED_LINE = re.compile(r"(?<=[\r\n])(?:[ \t]*+>)++")
+"""Mail and Markdown put `>` before each line that they quote."""
+_BROKEN_WORD = re.compile(r"(?<=\w)[-\u00ad\u2010-\u2015][ \t]*+[\r\n]\s*+")
+"""A hyphen that follows a word at the end of a line, with the line break and the next indentation."""
+_SPACES = re.compile(r"\s+")
+_UNSPACED = f'["\u3001\u3002\u3040-\u30ff{HAN}]'
+_OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
+"""French puts spaces inside quotation marks, and Chinese and Japanese break their lines anywhere."""
+_JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
+"""JSON in a string of JSON has more than one backslash."""
+_OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
+"""A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
+_WITHIN_WORD = re.compile(r"(?<=\w)\w")
+"""No layout lies between two letters, so a long text can be cut there."""
+_LEAST_JOINED_CHARACTERS = 4
+"""Without its punctuation, a shorter phrase is in too many texts: "3.5" would be in "1357"."""
+
+
+class Phrase:
+    """A text to look for."""
+
+    def __init__(self, text: str) -> None:
+        # How JSON would spell the phrase, once and twice encoded, without the enclosing quotes.
+        escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
+        escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
+
+        self._folded = _fold_case(text)
+        self._readings = _list_readings(self._folded)
+        self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
+        self._plain_readings = {plain for plain in map(normalize_text, self._readings) if plain.strip()}
+        self._joined = _join_words(text)
+        self._letters = extract_letters(text)
+
+    def is_in(self, text: str) -> bool:
+        """Tell whether a text contains the phrase."""
+        folded = _fold_case(text)
+        return self._folded in folded or self._is_loosely_in(folded)
+
+    def is_in_json(self, text: str) -> bool:
+        """Tell whether JSON contains the phrase, also in a string that is JSON in turn."""
+        folded = _fold_case(text)
+        if any(spelling in folded for spelling in self._in_json):
+            return True
+        return self._is_loosely_in(_fold_case(_decode_escapes(text)))
+
+    def resembles(self, text: str) -> bool:
+        """Tell whether a text, which may be JSON, has the phrase in another spelling."""
+        text = _decode_escapes(text)
+        if self._letters not in extract_letters(text):  # A cheap filter before the slower steps.
+            return False
+
+        readings = {normalize_text(reading) for reading in _list_readings(_fold_case(text))}
+        if any(phrase in reading for reading in readings for phrase in self._plain_readings):
+            return True
+
+        is_long = len(self._joined) >= _LEAST_JOINED_CHARACTERS
+        return is_long and any(self._joined in _join_words(reading) for reading in readings)
+
+    def _is_loosely_in(self, folded: str) -> bool:
+        """Tell whether a case-folded text has the phrase once the layout of both is ignored."""
+        return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
+
+
+def _fold_case(text: str) -> str:
+    """Case-fold a text. All four dotted and dotless forms of i become one letter, as Turkish pairs them differently."""
+    folded = normalize_unicode("NFKC", text.replace("\u00b4", "'")).casefold()
+    return folded.replace("i\u0307", "i").replace("\u0131", "i")
+
+
+def _list_readings(text: str) -> set[str]:
+    """Return a text's readings without layout.
+
+    A hyphen at the end of a line may belong to its word or only break it.
+    """
+    parts = [_QUOTED_LINE.sub("", part) for part in iterate_slices(text, _WITHIN_WORD)]
+    mended = {"".join(_BROKEN_WORD.sub(hyphen, part) for part in parts) for hyphen in ("-", "")}
+    readings = map(_fold_layout, {text, *mended})
+    return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.
+
+
+def _fold_layout(text: str) -> str:
+    """Unify quotation marks, hyphens and spaces, and drop invisible characters."""
+    return "".join(map(_fold_slice, iterate_slices(text, _WITHIN_WORD)))
+
+
+def _fold_slice(text: str) -> str:
+    plain = _QUOTATION_MARK.sub('"', _HYPHEN.sub("-", _INVISIBLE.sub("", text)))
+    return _OPTIONAL_SPACE.sub("", _SPACES.sub(" ", plain))
+
+
+def _join_words(text: str) -> str:
+    """Return a text's folded words with one space between them, and with none beside a digit or an unspaced script."""
+    return _OPTIONAL_BORDER.sub("", " ".join(find_words(normalize_text(text))))
+
+
+def _decode_escapes(text: str) -> str:
+    return _JSON_ESCAPE.sub(lambda escape: str(json.loads(f'"\\{escape[1]}"')), text)

@@ -1,0 +1,1 @@
+"""Find the messages that repeat a source, for undo, erasure plans and contexts."""

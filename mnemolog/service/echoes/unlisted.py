@@ -1,0 +1,195 @@
+"""Recognize languages and scripts without a list of word frequencies, and compare texts in them.
+
+Without a list, a rare word cannot be told from an everyday word. Length is the only hint, and too weak to erase by.
+"""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Container, Mapping
+from functools import cache, cached_property
+from typing import NamedTuple
+
+from mnemolog.projections.words.content_words import find_content_words, find_figures, find_neighbours
+from mnemolog.projections.words.splitting import extract_letters, find_runs, find_words, is_unspaced, normalize_text
+from mnemolog.service.echoes.rarity import get_listed_rarity, is_commonest, list_commonest_words
+
+
+class _Odds(NamedTuple):
+    """The log odds that a text is in a language, given a word that is `common` or `rare` in that language's list.
+
+    `english` is for a word that only the English list has, and `unknown` for one that neither has.
+    """
+
+    common: float
+    rare: float
+    english: float
+    unknown: float
+
+
+_ODDS_BY_LETTERS = {
+    9: _Odds(2, 2, 0.5, -1),
+    6: _Odds(2, 2, 0.5, -1.5),
+    4: _Odds(2, 1, 0, -2.5),
+    3: _Odds(1.25, -0.5, -1.5, -3.5),
+    2: _Odds(0.5, -1.5, -1.5, -2.5),
+}
+"""By a word's least length. A short word is in a list by chance, and a long one is missing even in its own language.
+
+The odds are rounded from counts in Django's translations and the Universal Declaration of Human Rights.
+"""
+_COMMON_RARITY = 4
+"""A listed word below this rarity is `common` in `_Odds`, and any other is `rare`."""
+_ENGLISH_ODDS = 3
+"""The prior for English, which is also the language of commands, identifiers and texts without a common word."""
+_CLEAR_ODDS = 6
+"""The log odds from which one text alone shows its language."""
+_NAME_LETTERS = 4
+"""A shared word of this length may be the name that an echo repeats, and so says nothing about the language."""
+_UNLISTED_SCRIPT_SHARE = 1 / 3
+"""A sentence is in an unlisted script if more than this share of its letters are."""
+_SAMPLED_CHARACTERS = 1_000
+"""How much of the start of a text is used to judge its language or script."""
+_LETTER_WEIGHT = 0.4
+"""The most that each letter adds to the weight of a word whose rarity is unknown."""
+_RUN_CHARACTERS = 5
+"""In a script without spaces, two texts must share this many characters in a row, or a whole shorter run."""
+
+
+def has_listed_script(word: str) -> bool:
+    """Tell whether any list is in a word's script. Thai, Telugu and Amharic are among those that have none."""
+    return word[0].isascii() or _name_script(word[0]) in _collect_listed_scripts()
+
+
+def is_in_unlisted_script(sentence: str) -> bool:
+    """Tell whether a sentence is written in a script without a list, and does not just quote a name in it."""
+    if sentence.isascii():
+        return False
+    words = [word for word in find_words(normalize_text(sentence[:_SAMPLED_CHARACTERS])) if not word.isdigit()]
+    unlisted_letters = sum(len(word) for word in words if not has_listed_script(word))
+    return unlisted_letters > _UNLISTED_SCRIPT_SHARE * sum(map(len, words))
+
+
+class LanguageFit:
+    """The evidence that a text is in a language with a list, and not in another that shares some words with it."""
+
+    def __init__(self, text: str, language: str) -> None:
+        self._prior = _ENGLISH_ODDS if language == "en" else 0
+        self._odds: dict[str, float] = {}
+        for word in dict.fromkeys(find_words(normalize_text(text[:_SAMPLED_CHARACTERS]))):
+            if is_unspaced(word):  # A run has several words.
+                self._odds[word] = len(word) if has_listed_script(word) else -len(word)
+            elif not any(map(str.isdigit, word)):
+                content_word = next(iter(find_content_words(word)), None)
+                self._odds[content_word or word] = _weigh_word(word, content_word, language)
+
+    def is_clear(self, shared_words: Container[str] = ()) -> bool:
+        """Tell whether the text alone shows that it is in the language."""
+        return self._add_odds(self._odds, shared_words) >= _CLEAR_ODDS
+
+    def is_likely_with(self, other: LanguageFit, shared_words: Container[str]) -> bool:
+        """Tell whether either of two texts is clearly in the language, or both together are more likely than not."""
+        is_likely = self._add_odds(self._odds | other._odds, shared_words) >= 0
+        return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
+
+    def _add_odds(self, odds_by_word: Mapping[str, float], shared_words: Container[str]) -> float:
+        """Return the prior plus the words' log odds. A shared word that may be a name never counts against."""
+        evidence = []
+        for word, odds in odds_by_word.items():
+            may_be_name = len(word) >= _NAME_LETTERS and word in shared_words
+            if odds > 0 or not may_be_name:
+                evidence.append(odds)
+        return self._prior + sum(evidence)
+
+
+class Sentence:
+    """A sentence with its content words. Whatever else a comparison needs is computed once, since it may be long."""
+
+    def __init__(self, text: str, words: frozenset[str]) -> None:
+        self.text = text
+        self.words = words
+        self._fits: dict[str, LanguageFit] = {}
+
+    @cached_property
+    def figures(self) -> set[str]:
+        """The numbers, as `find_figures` spells them."""
+        return find_figures(self.text)
+
+    @cached_property
+    def neighbours(self) -> frozenset[tuple[str, str]]:
+        """The pairs of adjacent content words."""
+        return find_neighbours(self.text)
+
+    @cached_property
+    def letters(self) -> str:
+        """The words with nothing between them, for finding a quote whatever its spaces and punctuation."""
+        return extract_letters(self.text)
+
+    @cached_property
+    def runs(self) -> set[str]:
+        """All runs of `_RUN_CHARACTERS` characters in scripts without spaces."""
+        return _list_runs(self.text)
+
+    @cached_property
+    def has_unlisted_script(self) -> bool:
+        """Whether the sentence is written in a script without a list."""
+        return is_in_unlisted_script(self.text)
+
+    def fit_language(self, language: str) -> LanguageFit:
+        """Return the evidence that the sentence is in a language."""
+        if language not in self._fits:
+            self._fits[language] = LanguageFit(self.text, language)
+        return self._fits[language]
+
+
+def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence) -> dict[str, float]:
+    """Return shared words with weights by their length. Pairs of characters count only within a longer shared run.
+
+    A word with digits keeps its weight, and so does a foreign word such as "HIV" in a Thai sentence.
+    """
+    runs = claim.runs & sentence.runs if any(map(is_unspaced, weights)) else set()
+    pairs = {run[start : start + 2] for run in runs for start in range(len(run) - 1)}
+    known_words = {word for word in weights if any(map(str.isdigit, word))}
+    if sentence.has_unlisted_script:
+        known_words.update(filter(has_listed_script, weights))
+
+    guesses = {}
+    for word, weight in weights.items():
+        if word in pairs or not is_unspaced(word):
+            guesses[word] = weight if word in known_words else min(weight, _LETTER_WEIGHT * len(word))
+    return guesses
+
+
+def _weigh_word(word: str, content_word: str | None, language: str) -> float:
+    """Return the log odds that a text with this word is in the language. A stop word has no `content_word`."""
+    # The first entry that fits applies, so the table must go from long to short. Single letters have none.
+    odds = next((odds for letters, odds in _ODDS_BY_LETTERS.items() if len(word) >= letters), None)
+    if odds is None:
+        return 0
+    if is_commonest(word, language):
+        return odds.common
+    if content_word is None:
+        return 0
+    if (rarity := get_listed_rarity(content_word, language)) is not None:
+        return odds.common if rarity < _COMMON_RARITY else odds.rare
+    return odds.unknown if get_listed_rarity(content_word, "en") is None else odds.english
+
+
+def _list_runs(text: str) -> set[str]:
+    """Return each stretch of `_RUN_CHARACTERS` characters in unspaced scripts. A shorter run counts whole."""
+    return {
+        run[start : start + _RUN_CHARACTERS]
+        for run, _ in find_runs(normalize_text(text))
+        if run
+        for start in range(max(1, len(run) - _RUN_CHARACTERS + 1))
+    }
+
+
+def _name_script(character: str) -> str:
+    """Return the first word of a character's Unicode name, such as "THAI" or "LATIN"."""
+    return unicodedata.name(character, "").partition(" ")[0]
+
+
+@cache
+def _collect_listed_scripts() -> frozenset[str]:
+    return frozenset(_name_script(word[0]) for word in list_commonest_words())
