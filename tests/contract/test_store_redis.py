@@ -61,7 +61,6 @@ async def with_store(corner: Corner, test: Callable[[RedisStore], Awaitable[None
 
 @story
 async def test_partitions_do_not_see_each_other(corner: Corner) -> None:
-    """The same keys, indexes and offsets in four of them are four things."""
 
     async def told(store: RedisStore) -> None:
         for p in range(4):
@@ -167,7 +166,6 @@ async def test_a_server_in_cluster_mode_takes_every_call() -> None:
 
 @story
 async def test_a_read_without_a_checkpoint_is_unavailable_unless_the_log_is_empty(corner: Corner) -> None:
-    """Without a checkpoint, only an empty log makes an empty answer true."""
     store = corner.store()
     for ask in (store.rows(0, ["a"]), store.page(0, "i"), store.count(0, "i"), store.read_checkpoint(0)):
         with pytest.raises(Unavailable, match="being refilled"):
@@ -194,7 +192,6 @@ async def test_a_read_is_unavailable_until_the_expected_offset_is_projected(corn
 
 @story
 async def test_every_read_notices_lost_keys_and_a_checkpoint_that_went_back(corner: Corner) -> None:
-    """Keys that vanish, and a checkpoint that goes back, are noticed by every kind of read."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"t": "x"}), Rank("a", "f", "i", 1)], at(5))
     assert await reader.count(0, "i") == 1
@@ -512,7 +509,6 @@ def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server:
 
 @story
 async def test_an_idle_projector_notices_a_store_that_went_back(corner: Corner) -> None:
-    """Flushed or restored, without a new fact: the next step begins again at what the store has."""
     history = await Told(1).more(60)
     p = max(range(4), key=lambda n: len(history.log._partitions[n].facts))
     store = corner.store()

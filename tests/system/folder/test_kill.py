@@ -552,7 +552,6 @@ def test_the_operators_commands_beside_a_running_server_take_effect_at_once(shar
 
 
 def test_the_operators_commands_work_without_a_server_too(serving: Serving) -> None:
-    """What was created while none ran lets in when one runs again."""
     assert serving.process.stop() == 0
     token = serving.operate("tokens", "create", "--tenant", "acme", "--user", "ann")
     serving.start()

@@ -112,7 +112,6 @@ def run(*arguments: object) -> int:
 
 
 def test_a_valid_export_heads_and_receipts_are_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
-    """An export with its heads, the heads, and receipts that the heads agree with."""
     trust = ("--trust", KEY.public, "--heads", proofs.heads)
     assert run("export", proofs.export) == 0
     assert run("export", proofs.export, *trust) == 0
@@ -132,7 +131,6 @@ def test_a_valid_export_heads_and_receipts_are_accepted(proofs: Proofs, capsys: 
 
 
 def test_a_malformed_trust_key_is_a_usage_error(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
-    """It is said what `--trust` takes, not that the heads are somebody else's."""
     for text in ("KEY", KEY.public[:-1]):
         with pytest.raises(SystemExit, match="2"):
             run("heads", proofs.heads, "--trust", text)
@@ -151,7 +149,6 @@ def test_a_changed_receipt_is_refused(proofs: Proofs, tmp_path: Path, seed: int)
 
 
 def test_a_receipt_for_one_entry_does_not_prove_the_whole_stream_erased(proofs: Proofs) -> None:
-    """A receipt for one entry does not pass for one about its stream, whatever its signer says was found."""
     one = next(one for one in proofs.receipts if one["entry"] is not None)
     with pytest.raises(verifier.Refused, match="are not erased"):
         verifier.check_receipt(KEY.sign_document({**one, "entry": None}), KEY.public, [])
@@ -302,7 +299,6 @@ def test_a_new_key_is_named_by_the_old_one(tmp_path: Path) -> None:
 
 
 def test_a_head_with_fewer_or_changed_facts_is_rejected(tmp_path: Path) -> None:
-    """A signed head with fewer facts, or another root for as many, contradicts the one before it."""
     first = new_head(KEY, "a", {1: (2, "00" * 32)}, None)
     for slots in ({1: (1, "00" * 32)}, {1: (2, "11" * 32)}, {2: (9, "00" * 32)}):
         with pytest.raises(verifier.Refused, match="lost or changed facts"):
@@ -310,7 +306,6 @@ def test_a_head_with_fewer_or_changed_facts_is_rejected(tmp_path: Path) -> None:
 
 
 def test_the_verifier_runs_as_a_single_file_without_mnemolog(proofs: Proofs, tmp_path: Path) -> None:
-    """Copied somewhere else, it runs, and loads nothing of mnemolog."""
     copied = shutil.copy(verifier.__file__, tmp_path / "verify.py")
     program = "import runpy, sys; sys.argv = ['verify', *sys.argv[2:]]; sys.path[:] = [p for p in sys.path if p]\n"
     program += f"try: runpy.run_path({str(copied)!r}, run_name='__main__')\n"

@@ -109,7 +109,6 @@ def test_outcomes_are_heard_however_long_the_decision_takes(
 
 
 def test_a_key_used_again_with_something_else_is_rejected(run: Run, tmp_path: Path) -> None:
-    """Of two lines with one key and two texts, the second is refused; each has its own outcome."""
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("a", key="k"), memory("b", key="k")))
     assert (report["accepted"], report["rejected"]) == (1, 1)
     assert "line 2: rejected, key-reused" in said.err
@@ -125,7 +124,6 @@ def test_publishing_resumes_from_a_given_line(run: Run, tmp_path: Path) -> None:
 
 
 def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`-` reads it; the report for people is a sentence."""
 
     class Stdin:
         buffer = io.BytesIO(json.dumps(memory()).encode())
@@ -146,13 +144,11 @@ def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) 
     ],
 )
 def test_a_wrong_command_line_exits_with_2(arguments: list[str], says: str, run: Run) -> None:
-    """What is wrong is named."""
     said = run(*arguments)
     assert (said.code, says in said.err) == (2, True), said.err
 
 
 def test_a_bad_server_address_exits_with_1_and_says_how_to_resume(run: Run, tmp_path: Path) -> None:
-    """Kafka that nobody runs: a sentence, no traceback."""
     file = lines(tmp_path / "in.jsonl", memory())
     said = run("publish", str(file), "--to", "http://", "--tenant", "acme")
     assert said.code == 1
@@ -162,7 +158,6 @@ def test_a_bad_server_address_exits_with_1_and_says_how_to_resume(run: Run, tmp_
 
 @pytest.mark.timeout(30)
 def test_an_unreachable_server_fails_at_once(run: Run, tmp_path: Path) -> None:
-    """A mistyped address, or a server that was not started: the run ends at once, and says what to look at."""
     said = run("publish", str(lines(tmp_path / "in.jsonl", memory())), "--to", "http://127.0.0.1:1")
     assert said.code == 1
     assert "cannot connect to http://127.0.0.1:1" in said.err

@@ -84,7 +84,6 @@ REFUSED = [
 
 
 def test_an_invalid_command_raises_a_tool_error_and_changes_nothing(tool: MnemologMemoryTool) -> None:
-    """And nothing changes."""
     for wrong, said in REFUSED:
         with pytest.raises(ToolError, match=said):
             tool.call(wrong)
@@ -94,7 +93,6 @@ def test_an_invalid_command_raises_a_tool_error_and_changes_nothing(tool: Mnemol
 def test_an_edit_after_a_concurrent_write_is_rejected(
     tool: MnemologMemoryTool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Between reading and writing somebody else has written."""
     with Memory(tmp_path / "data") as memory:
         inner = tool._tool
         read = inner._find_file

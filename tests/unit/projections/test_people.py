@@ -32,7 +32,6 @@ async def _erased(deployment: Deployment) -> None:
 
 
 def test_guarantee_7_a_person_is_not_listed_if_the_erasure_ends_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What was counted before is forgotten, too."""
 
     async def main() -> list[str]:
         deployment = Deployment(1, ties=False)
@@ -54,7 +53,6 @@ def test_guarantee_7_a_person_is_not_listed_if_the_erasure_ends_meanwhile(monkey
 
 
 def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
-    """As every other way to read what was imported."""
 
     async def main() -> Json:
         deployment, ann = Deployment(1, ties=False), Owner(agent="bot", invoker="ann")

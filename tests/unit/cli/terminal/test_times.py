@@ -39,7 +39,6 @@ def read(text: str, *, until: bool = False, zone: ZoneInfo = BERLIN) -> str:
     ],
 )
 def test_a_date_means_its_end_for_until_and_its_start_otherwise(text: str, since: str, until: str) -> None:
-    """Else its beginning; of today, what has been."""
     assert (read(text), read(text, until=True)) == (since, until)
 
 
@@ -64,7 +63,6 @@ def test_a_date_means_its_end_for_until_and_its_start_otherwise(text: str, since
     ],
 )
 def test_an_exact_time_is_the_same_for_since_and_until(text: str, at: str) -> None:
-    """In the zone that it names, or else in this machine's."""
     assert read(text) == read(text, until=True) == at
 
 
@@ -99,13 +97,11 @@ def test_daylight_saving_gaps_and_overlaps_are_resolved() -> None:
     "text", ["soon", "2026-13-01", "25:00", "12/11/2026", "2026-12-16 14:30 Middle/Earth", "0000-01-01"]
 )
 def test_an_invalid_time_is_rejected_with_examples(text: str) -> None:
-    """A day that could be another one in the next country too."""
     with pytest.raises(BadConfiguration, match="--as-of must be a time such as 2026-12-18"):
         instant("--as-of", text)
 
 
 def test_an_inexact_time_is_echoed_as_it_was_interpreted(capsys: pytest.CaptureFixture[str]) -> None:
-    """An exact time is not."""
     instant("--since", "2026-12-16T14:30:00Z")
     assert capsys.readouterr() == ("", "")
     instant("--since", "2026-12-16 UTC")
@@ -114,7 +110,6 @@ def test_an_inexact_time_is_echoed_as_it_was_interpreted(capsys: pytest.CaptureF
 
 
 def test_random_text_is_parsed_as_a_time_or_rejected() -> None:
-    """Seeded: words and figures in any order."""
     chance, refused = random.Random(7), 0
     words = [
         "2026",

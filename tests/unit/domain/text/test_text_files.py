@@ -56,7 +56,6 @@ def test_invalid_json_is_reported_by_its_cause_without_quoting_it(raw: bytes, sa
 
 
 def test_random_bytes_give_lines_or_raise_malformed() -> None:
-    """Seeded: bytes of every kind, in blocks of every length."""
     chance = random.Random(23)
     refused = 0
     marks = [b"", b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\xff\xfe\0\0", b"{", b"{\0"]
