@@ -25,7 +25,7 @@ from typing import Any
 
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
-from bench.rounds import Cost, run_rounds
+from bench.rounds import Cost, read_cpu_seconds, run_rounds
 from deploy.stack.kafka import Broker
 from deploy.stack.redis import Redis
 from mnemolog.domain.events import cloud_event
@@ -139,9 +139,10 @@ class _Pipeline:
         """Return the milliseconds that an event takes: `wall`, and the workers' `cpu`."""
         records = self._encode(make, count, as_commands=as_commands)
 
-        cpu_before, started_at = read_cpu_seconds(self._workers), time.perf_counter()
+        pids = [worker.pid for worker in self._workers]
+        cpu_before, started_at = read_cpu_seconds(*pids), time.perf_counter()
         outcomes = self._send(records)
-        wall, cpu = time.perf_counter() - started_at, read_cpu_seconds(self._workers) - cpu_before
+        wall, cpu = time.perf_counter() - started_at, read_cpu_seconds(*pids) - cpu_before
 
         assert (
             sum(value.startswith(b'{"status":"accepted"') and b"withdrawn" not in value for value in outcomes) == count
@@ -166,12 +167,6 @@ def _generate_events(make: MakeEvents, sources: Mapping[int, Sources]) -> Iterat
         for user in (f"user-{number}" for number in range(_USERS)):
             own_sources = sources[slot_of("acme", DEFAULT_AGENT, user)][:_SOURCES]
             yield from ((user, event) for event in make(user, own_sources))
-
-
-def read_cpu_seconds(workers: Sequence[Node]) -> float:
-    """Return the CPU time that these processes have used."""
-    rows = [Path(f"/proc/{worker.pid}/stat").read_text("ascii").rpartition(")")[2].split() for worker in workers]
-    return sum(int(row[11]) + int(row[12]) for row in rows) / os.sysconf("SC_CLK_TCK")
 
 
 def main() -> None:

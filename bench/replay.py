@@ -3,7 +3,7 @@
 Two deployments are filled through their servers. Every user has one conversation of ten turns, which
 are spread over the whole log. A round replays the same first users on both, whether or not they share a slot with
 others. The figures are medians of the rounds, in milliseconds a call. `cpu` is that of the server or gateway, without
-Kafka's and Redis'. It is read from /proc, so this needs Linux.
+Kafka's and Redis'. This needs Linux.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from bench.inbox import read_cpu_seconds
-from bench.rounds import Cost, run_rounds
+from bench.rounds import Cost, read_cpu_seconds, run_rounds
 from deploy.stack.kafka import Broker
 from deploy.stack.redis import Redis
 from mnemolog import Memory, TurnEvent
@@ -56,16 +55,16 @@ class _Deployment:
                     publisher.outcome(receipt, _TIMEOUT_SECONDS)
 
         cpu_before = 0.0
-        while (cpu := read_cpu_seconds([self._server])) - cpu_before > 5 * _IDLE_SHARE:
+        while (cpu := read_cpu_seconds(self._server.pid)) - cpu_before > 5 * _IDLE_SHARE:
             cpu_before = cpu
             time.sleep(5)
 
     def time_replays(self, _round: int) -> Cost:
         """Return the mean milliseconds of a replay."""
-        cpu_before, started_at = read_cpu_seconds([self._server]), time.perf_counter()
+        cpu_before, started_at = read_cpu_seconds(self._server.pid), time.perf_counter()
         for number in range(self._sample_size):
             assert len(self._memory.replay(user=f"user-{number}").messages) == _TURNS_PER_USER * len(_TURN)
-        cpu, wall = read_cpu_seconds([self._server]) - cpu_before, time.perf_counter() - started_at
+        cpu, wall = read_cpu_seconds(self._server.pid) - cpu_before, time.perf_counter() - started_at
         return {"cpu": cpu * 1e3 / self._sample_size, "wall": wall * 1e3 / self._sample_size}
 
 

@@ -25,6 +25,11 @@ def time_work(work: Callable[[int], object], items: int, round_: int) -> Cost:
     return {"cpu": (time.process_time() - cpu) * 1e3 / items, "wall": wall * 1e3 / items}
 
 
+def read_cpu_seconds(*pids: int) -> float:
+    """Return the CPU time that these processes have used (Linux). A clock's id is that of `clock_getcpuclockid`."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
 def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference: str = OURS) -> dict[str, Cost]:
     """Return each system's median cost in `count` rounds after a first one, and its median ratios to `reference`."""
     names = list(turns)

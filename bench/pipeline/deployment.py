@@ -18,6 +18,7 @@ import httpx
 import redis
 from confluent_kafka import Producer
 
+from bench.rounds import read_cpu_seconds
 from deploy.stack.kafka import Broker
 from deploy.stack.redis import Redis
 from mnemolog.domain.ports.storage import Scope
@@ -127,8 +128,8 @@ class Deployment:
             time.sleep(poll_seconds)
 
     def read_cpu(self) -> dict[str, float]:
-        """Return the CPU seconds of each worker and server. The clock's id is that of `clock_getcpuclockid`."""
-        return {name: time.clock_gettime(~pid << 3 | 2) for name, pid in self._pids.items()}
+        """Return the CPU seconds of each worker and server."""
+        return {name: read_cpu_seconds(pid) for name, pid in self._pids.items()}
 
     def read_peak_mib(self, role: str) -> float:
         """Return the most memory that a worker has used."""
