@@ -102,6 +102,29 @@ def test_a_text_in_annotated_is_the_description(hint):
     assert describe(make_echo(hint))["properties"]["value"]["description"] == "the city"
 
 
+City = Annotated[str, "the city"]
+
+
+class Trip(BaseModel):
+    start: City = Field(alias="from")
+
+
+class Stay(BaseModel):
+    place: City | None = None
+
+
+@pytest.mark.parametrize(
+    "hint", [list[City], Annotated[set[City], "stops"] | None, dict[str, tuple[City, ...]], Trip, list[Stay]]
+)
+def test_a_text_in_annotated_describes_items_and_fields(hint):
+    assert json.dumps(describe(make_echo(hint))).count('"description": "the city"') == 1
+
+
+def test_a_named_tuple_names_its_members():
+    assert describe(make_echo(Route))["$defs"]["Point"]["description"] == "[north, east]"
+    assert run(make_echo(Point), value=[1, 2]).east == 2
+
+
 @pydantic.dataclasses.dataclass
 class Fee:
     amount: float
