@@ -60,25 +60,39 @@ def test_the_manuals_repair_stores_each_event_once_as_its_sender(cluster, tmp_pa
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
-    send(cluster, *(make_event(text, source="agent/billing", data=WRONG | {"text": text}) for text in "abc"))
+
+    def send_data(identifier, kind, **fields):
+        data = {"user": "ann", **fields}
+        send(cluster, make_event(identifier, type=f"{kind}.add.v1", source="agent/billing", data=data))
+
+    send_data("a", "memories", text="a", channel="web")
+    send_data("old", "memories", key="home", text="old", channel="web")
+    send_data("new", "memories", key="home", text="new", channel="web")
+    send_data("new", "memories", key="home", text="new")  # The corrected program has resent it.
+    send_data("q", "conversations", conversation="c", messages=[{"role": "user", "text": "q"}], channel="web")
+    send_data("r", "conversations", conversation="c", messages=[{"role": "assistant", "text": "r"}], question="q")
+    send_data("e", "events", session="s", type="paid", channel="web")
+    recipe = Page("kafka/operations.md").take("--events").code.rstrip() + " || true"  # One line is rejected.
 
     async def repair(terminal):
         await forward(cluster)
         async with Sequencers(cluster, tmp_path) as sequencers:
-            typing = asyncio.create_task(asyncio.to_thread(terminal.run, Page("kafka/operations.md").take("--events")))
+            await sequencers.drain()
+            typing = asyncio.create_task(asyncio.to_thread(terminal.type, recipe))
             while not typing.done():
                 await sequencers.drain()
                 await asyncio.wait([typing], timeout=0.2)
-            assert "3 accepted" in typing.result()
+            assert "4 accepted, 1 repeated (accepted before), 1 rejected, 0 not valid" in typing.result()
 
             # The corrected program sends one of them again.
-            send(cluster, make_event("a", source="agent/billing", data={"user": "ann", "text": "a"}))
+            send_data("a", "memories", text="a")
             await forward(cluster)
             await sequencers.drain()
             return [json.loads(fact.value)["body"] for fact in await sequencers.facts() if "ce_type" in fact.headers]
 
     with Terminal(monkeypatch) as terminal:
-        assert [fact["content"] for fact in asyncio.run(repair(terminal))] == ["a", "b", "c"]
+        facts = asyncio.run(repair(terminal))
+    assert [fact["content"] for fact in facts if "content" in fact] == ["new", "a", "q", "r"]
 
 
 def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monkeypatch, capsys):
@@ -129,7 +143,11 @@ def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluste
     events, summary = print_events(capsys)
     assert [event["id"] for event in events] == ["turn", "event", "base64", "nan", "binary"]
     assert all(event["data"] == WRONG for event in events)
-    assert "3 without this tenant and source, 3 of other types, 2 rejected for other reasons, 1 unreadable" in summary
+    assert (
+        "4 of this sender with a misspelt or other type, 2 of other senders, 1 with no tenant (perhaps this sender's),"
+        " 1 of this sender rejected as "
+    ) in summary
+    assert ", 1 unreadable\n" in summary
 
 
 @pytest.mark.parametrize(

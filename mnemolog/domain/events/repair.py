@@ -1,0 +1,84 @@
+"""Select the rejected events of the inbox that an operator may correct and publish again.
+
+1. Only events of one tenant and source, and of the plain types, are selected.
+2. An event is selected if it was rejected for its form, and never for a signature, conflict or erasure.
+3. A reply that lacked nothing but its question follows that question, if that is selected.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import Any
+
+from mnemolog.domain.aggregates.message import UNKNOWN_QUESTION
+from mnemolog.domain.events.cloud_event import PLAIN_EVENTS
+from mnemolog.domain.events.inbox import TOO_LARGE, recover_event
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.times import DAY
+
+Event = dict[str, Any]
+_BAD_FORM = (f"{Reason.MALFORMED}: ", f"{TOO_LARGE.reason}: {TOO_LARGE.detail}")
+_NO_QUESTION = f"{UNKNOWN_QUESTION.reason}: {UNKNOWN_QUESTION.detail}"
+_ORPHANED = "of this sender in reply to a question that is missing or over a day apart"
+
+
+class RepairSelection:
+    """Takes rejected records in the order of their partitions. `omitted` counts those left out, by cause."""
+
+    def __init__(self, tenant: str, source: str) -> None:
+        """Select for one sender."""
+        self._tenant = tenant
+        self._source = source
+        self._arrivals: dict[str, int] = {}  # of the selected turns, by their ids
+        self._replies: dict[str, list[tuple[int, Event]]] = defaultdict(list)  # with their arrivals, by question
+        self.omitted = Counter[str]()
+
+    def select(self, record: CommandRecord, reason: str) -> list[Event]:
+        """Return the events that this record adds. `reason` is that of its dead letter."""
+        event = recover_event(record)
+        if cause := self._explain_omission(event, reason):
+            self.omitted[cause] += 1
+            return []
+
+        if reason == _NO_QUESTION:
+            # The question may still come, as from another partition.
+            data = event.get("data")
+            question = str(data.get("question")) if isinstance(data, dict) else ""
+            self._replies[question].append((record.time, event))
+            self.omitted[_ORPHANED] += 1
+            return self._release_replies(question)
+
+        identifier = str(event.get("id"))
+        if event["type"] == "conversations.add.v1":
+            self._arrivals[identifier] = record.time
+        return [event, *self._release_replies(identifier)]
+
+    def _release_replies(self, question: str) -> list[Event]:
+        """Return the replies that wait for a question, if that is selected."""
+        if question not in self._arrivals:
+            return []
+
+        # After a day, a sequencer no longer knows whether a corrected question was accepted and then erased.
+        waiting = self._replies.pop(question, [])
+        replies = [reply for arrival, reply in waiting if abs(arrival - self._arrivals[question]) < DAY]
+        self.omitted[_ORPHANED] -= len(replies)
+        return replies
+
+    def _explain_omission(self, event: Event, reason: str) -> str:
+        """Return why an event is left out, or "" if it is not."""
+        if not event:
+            return "unreadable"
+
+        sender = {"tenant": self._tenant, "source": self._source}
+        missing = [name for name in sender if not (isinstance(event.get(name), str) and event[name].strip())]
+        if any(event[name] != value for name, value in sender.items() if name not in missing):
+            return "of other senders"
+        if missing:
+            return f"with no {' or '.join(missing)} (perhaps this sender's)"
+
+        if str(event.get("type")) not in PLAIN_EVENTS:
+            return "of this sender with a misspelt or other type"
+        if reason != _NO_QUESTION and not reason.startswith(_BAD_FORM):
+            return f"of this sender rejected as {reason.partition(':')[0]}"
+        return ""
