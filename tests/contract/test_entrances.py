@@ -15,7 +15,9 @@ import httpx
 import pytest
 
 from mnemolog import AsyncMemory, Memory, MemoryEvent, SessionEvent, TurnEvent
+from mnemolog.cli.main import main
 from tests.support.entrances import SOURCE, Batch, File, Http, Inbox, Message, encode_structured
+from tests.support.publishing import inbox_event
 from tests.support.redis_servers import RedisServer
 from tests.support.served_folder import serve_folder
 from tests.support.system.stack import Stack
@@ -202,3 +204,13 @@ def test_an_old_time_without_created_gets_one_warning(entrance):
 
         assert read_texts(entrance.site.memory, user) == EACH_ONCE
         assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
+
+
+def test_without_a_named_tenant_the_server_checks_that_of_each_line(server, tmp_path, capsys):
+    file = tmp_path / "events.jsonl"
+    events = [inbox_event(tenant, user="mixed", text=tenant, tenant=tenant) for tenant in ("local", "bolt")]
+    file.write_bytes(b"\n".join(events))
+
+    assert main(["publish", str(file), "--to", server.url]) == 1
+    assert "different tenant than the credential" in capsys.readouterr().err
+    assert [entry.text for entry in server.memory.list(user="mixed", agent="assistant")] == ["local"]

@@ -22,6 +22,7 @@ from mnemolog.domain.values.errors import Malformed
 _COMMENT_PREFIXES = ("#", "//", "```")
 _SPREADSHEET_LINE = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')
 """An object saved as a CSV cell: in quotes, with its own quotes doubled, and perhaps followed by empty cells."""
+_ENCODING_REMEDY = "save it as UTF-8, or name its encoding, as in --encoding cp1252"
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"[\s,]*")
 
@@ -66,7 +67,7 @@ def _is_comment(line: str) -> bool:
 def _parse_line(number: int, line: str) -> Document:
     """Parse the object in one line."""
     try:
-        text = check_line(line, number).strip()
+        text = check_line(line, number, remedy=_ENCODING_REMEDY).strip()
         if match := _SPREADSHEET_LINE.fullmatch(text):
             text = match[1].replace('""', '"')
         return Document(number, canonical_json.loads(text.rstrip(","), repair_under=RESULT_FIELDS))
@@ -106,7 +107,7 @@ def _is_complete_object(line: str) -> bool:
 def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
     try:
-        text = "\n".join(check_line(line, number) for number, line in numbered)
+        text = "\n".join(check_line(line, number, remedy=_ENCODING_REMEDY) for number, line in numbered)
         values = list(_parse_values(text))
     except Malformed as error:
         yield Document(numbered[0][0], why=f"{error}; the whole file was skipped")

@@ -80,7 +80,8 @@ def test_a_file_of_a_code_page_is_read_if_it_is_named(run: Run, tmp_path: Path) 
     said = run("publish", str(file), "--tenant", "acme")
     assert said.code == 1
     assert "line 2: not sent: the line is not UTF-8 at character" in said.err
-    assert said.out.endswith("1 of 2 are in the log; the others are listed above\n")
+    assert "--encoding cp1252" in said.err
+    assert said.out.endswith("1 of 2 were accepted; the others are listed above\n")
     report, _ = published(run, file, "--encoding", "windows-1252")
     assert (report["accepted"], report["repeated"]) == (1, 1)
 
@@ -112,6 +113,7 @@ def test_a_key_used_again_with_something_else_is_rejected(run: Run, tmp_path: Pa
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("a", key="k"), memory("b", key="k")))
     assert (report["accepted"], report["rejected"]) == (1, 1)
     assert "line 2: rejected, key-reused" in said.err
+    assert "a copy of it, leave it out" in said.err
 
 
 def test_publishing_resumes_from_a_given_line(run: Run, tmp_path: Path) -> None:

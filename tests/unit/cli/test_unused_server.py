@@ -35,6 +35,7 @@ def test_the_warning_names_the_folder(command, tmp_path, capsys):
     assert main(command.split()) == 0
     (warning,) = [line for line in capsys.readouterr().err.splitlines() if WARNING in line]
     assert str(tmp_path / "mnemolog-data") in warning
+    assert ("--to" if "publish" in command else "MNEMOLOG_RUNTIME=kafka") in warning
 
 
 def test_a_folder_from_the_environment_gets_the_warning_too(monkeypatch, capsys):
