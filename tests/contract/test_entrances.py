@@ -206,11 +206,14 @@ def test_an_old_time_without_created_gets_one_warning(entrance):
         assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
 
 
-def test_without_a_named_tenant_the_server_checks_that_of_each_line(server, tmp_path, capsys):
+def test_a_line_that_names_its_tenant_asks_for_the_option_and_ends_no_run(server, tmp_path, capsys):
     file = tmp_path / "events.jsonl"
-    events = [inbox_event(tenant, user="mixed", text=tenant, tenant=tenant) for tenant in ("local", "bolt")]
+    events = [inbox_event(tenant, user="mixed", text=tenant, tenant=tenant) for tenant in ("bolt", "local")]
     file.write_bytes(b"\n".join(events))
 
     assert main(["publish", str(file), "--to", server.url]) == 1
-    assert "different tenant than the credential" in capsys.readouterr().err
+    assert "tenant: is named, but --tenant is not" in capsys.readouterr().err
+
+    assert main(["publish", str(file), "--to", server.url, "--tenant", "local"]) == 1
+    assert "line 1: not sent: tenant: differs from --tenant" in capsys.readouterr().err
     assert [entry.text for entry in server.memory.list(user="mixed", agent="assistant")] == ["local"]

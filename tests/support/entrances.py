@@ -62,7 +62,7 @@ class File(Entrance):
     def send(self, messages):
         file = self.fixture("tmp_path") / "events.jsonl"
         file.write_bytes(b"\n".join(message.body for message in messages))
-        return self.run("publish", file, "--to", self.site.url)
+        return self.run("publish", file, "--to", self.site.url, "--tenant", self.site.tenant)
 
 
 class Inbox(Entrance):
