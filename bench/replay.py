@@ -91,7 +91,7 @@ def main() -> None:
     parser.add_argument("runtime", choices=["folder", "kafka"])
     parser.add_argument("--turns", type=int, default=40_000, help="of other users, in the large deployment")
     parser.add_argument("--users", type=int, default=20, help="replayed in each round")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=15)
     options = parser.parse_args()
     os.environ |= {"MNEMOLOG_MODEL": "hashing", "MNEMOLOG_TENANT_RATE": "0"}
 
