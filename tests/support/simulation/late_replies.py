@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 
+from mnemolog.domain.aggregates.maintenance import ExpireRecord
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted
 from mnemolog.domain.aggregates.message import AddMessages, MessageAdded, MessageReinstated, MessageWithdrawn
 from mnemolog.domain.codec import decode_command
@@ -20,6 +21,7 @@ class Model:
     def __init__(self):
         self.owners = {}
         """The owner of each memory and message that is not erased."""
+        self.expired = set()
         self.undos = {}
         self.used_undos = set()
 
@@ -32,7 +34,8 @@ class Model:
                 continue
 
             undo = self.undos.get(added.question)
-            if OWN_UNDO in expected.values() or any(source.id not in self.owners for source in added.given or ()):
+            missing = {source.id for source in added.given or ()} - self.owners.keys()
+            if OWN_UNDO in expected.values() or missing - self.expired or added.question in missing:
                 expected[fact.subject] = OWN_UNDO
             elif undo and not (added.role == "TOOL" and undo.endswith("-000000000000")):
                 expected[fact.subject] = undo
@@ -87,6 +90,8 @@ async def check_withdrawals(world):
                 late_undos += undos.values()
             elif isinstance(envelope.command, EraseOwner):
                 model.erase_owner(envelope.tenant, envelope.command.target.agent, envelope.command.target.invoker)
+            elif isinstance(envelope.command, ExpireRecord):
+                model.expired |= {envelope.command.target.id, *envelope.command.target.others}
 
             for fact in facts:
                 model.note(fact)

@@ -190,7 +190,7 @@ def test_a_tool_that_waits_needs_the_key(desk):
     def refund(order):
         raise Waiting
 
-    with pytest.raises(Invalid, match="needs the parameter `idempotency_key`"):
+    with pytest.raises(Invalid, match="has no parameter `idempotency_key`"):
         desk.run([call("refund")], {"refund": refund})
 
 
