@@ -87,6 +87,7 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
         session = ann.post(f"/api/v2/memory/{space}/sessions/", {"participants": ["ann"]}).json()["id"]
         event = {"body": {"content": "the oak"}, "emitter": {"type": "user", "id": "ann"}}
         ann.post(f"/api/v2/memory/{space}/sessions/{session}/events/", event)
+        assert ann.post("/events", {"session": "g", "type": "found", "body": event["body"]}).is_success
         ids = {"space": space, "session": session, "sequence": "0", "key": "none", "user": "ann", "name": "none"}
         for method, path, operation, example, headers in asked(bob):
             if "person" not in operation["x-mnemolog-rights"]:
@@ -94,12 +95,14 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
             named = path.format(**ids, id=message if "messages" in path else memory)
             if (method, path) == ("DELETE", "/messages/{id}"):
                 named += "?conversation=g&agent=a"
+            if (method, path) == ("DELETE", "/events/{sequence}"):
+                named += "?session=g"
             if "{" in path:
                 answer = bob.send(method, named, example, headers=headers)
                 own = "{name}" in path  # everybody may use any name for a conversation of his own
                 assert own or answer.status_code in {403, 404}, (method, path)
                 assert "oak" not in answer.text
-        for path in ("/memories", "/conversations/none/messages"):
+        for path in ("/memories", "/sessions", "/conversations/none/messages"):
             answer = bob.get(f"{path}?user=ann")
             assert answer.status_code in {403, 404} or answer.json()["items"] == []
         search = {"agentID": "a", "invokerID": "ann", "query": "The treasure", "threshold": 0.0}
@@ -108,7 +111,7 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
                 for kind in ("memories", "messages"):
                     assert who.get(f"/v1/{kind}?$count=true{query}").json()["@odata.count"] == count
             assert len(who.post("/v1/memories/search", search).json()["value"]) == count
-            assert who.get("/api/v2/memory/").json()["total"] == count
+            assert who.get("/api/v2/memory/").json()["total"] == 2 * count  # one is for named sessions
             owner = {"kind": "owner", "agentID": "a", "invokerID": "ann"}
             assert (who.post("/v1/admin/erasures/preview", owner).status_code == 200) is (count == 1)
         assert bob.post("/v1/memories", text).status_code == 403
