@@ -89,7 +89,7 @@ class MessageFeeds:
         if feed is None or feed.count_backlog() > BATCH_MESSAGES:
             indexer.follow(partition, records)
         elif indexer.find_followed(records):
-            feed.hurry()
+            feed.hurry(records[-1].offset + 1)
 
     def is_keeping_up(self) -> bool:
         """Return whether new messages get their vectors soon, without a request."""

@@ -195,10 +195,11 @@ class MessageFeed:
         self._saved_offset = 0
         self._next_check = 0.0
         self._next_batch = 0.0
+        self._urgent_offset = 0
 
-    def hurry(self) -> None:
-        """Begin the next batch without waiting for more messages."""
-        self._next_batch = 0.0
+    def hurry(self, offset: int) -> None:
+        """Let no message before an offset wait for a fuller batch, even if the feed has yet to read it."""
+        self._urgent_offset = offset
         self._backlog.has_grown.set()
 
     def count_backlog(self) -> int:
@@ -264,7 +265,8 @@ class MessageFeed:
         ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed_offset]
         batch = take_within(ready, _BATCH_BYTES, lambda message: message.size)
         has_room = len(batch) == len(ready) < BATCH_MESSAGES
-        if not batch or (has_room and time.monotonic() < self._next_batch):
+        is_urgent = queue[0].checkpoint.offset <= self._urgent_offset
+        if not batch or (has_room and not is_urgent and time.monotonic() < self._next_batch):
             # Nothing signals the indexer's progress, so that is polled.
             is_all_ready = len(ready) == len(queue) and not self._backlog.has_overflowed
             await self._wait_for_messages(self._next_batch - time.monotonic() if is_all_ready else _POLL_SECONDS)

@@ -100,12 +100,13 @@ def test_a_backlog_delays_no_memory_no_erasure_and_no_user_who_searches(tell, mo
 def test_a_user_who_searches_does_not_wait_for_a_batch_to_fill(tell, monkeypatch):
     async def story(site):
         monkeypatch.setattr(message_feed, "_BATCH_INTERVAL_SECONDS", 3_600)
+        monkeypatch.setattr(message_feed, "_POLL_SECONDS", 1.0)  # The indexer then sees a message before the feed.
         await site.say("green tea")
         async with site.run_worker(), site.run_gateway() as search:
             await site.wait_for_points(1)
             await site.say("black coffee")
             await find_by_meaning(search, "tea")
-            assert site.backlog == 1
+            await until_async(lambda: site.backlog == 1)
             await site.say("warm milk")
             await site.wait_for_points(3)
         assert site.worker_model.texts == ["green tea", "black coffee", "warm milk"]
