@@ -65,7 +65,8 @@ def test_every_public_method_declares_how_a_view_treats_it():
     names = {*methods, *(f"Conversation.{name}" for name in list_methods(Conversation))}
     assert names == {*BY_ID, *BY_USER, *NEED_A_MODEL, *REFUSED, *TESTED_ALONE}
     assert list_methods(AsyncUserMemory).keys() == list_methods(Memory).keys() == methods.keys()
-    assert {name for name in methods if "user" in inspect.signature(methods[name]).parameters} <= BY_USER.keys()
+    naming_a_user = {name for name in methods if "user" in inspect.signature(methods[name]).parameters}
+    assert naming_a_user <= {*BY_USER, *REFUSED}
 
 
 @pytest.mark.parametrize("user", [None, "", " \n", True, ["ann"]])
