@@ -137,7 +137,8 @@ def test_the_comparison_tells_quadratic_work_from_linear():
         yield "linear", partial(re.search, r"\d,", "7" * length)
         yield "quadratic", partial(re.search, r"\d+,", "7" * length)
 
-    assert find_costly_steps(list_steps, 2_400).keys() == {"quadratic"}
+    # The short run must take milliseconds, or one cold cache in any attempt would hide the growth.
+    assert find_costly_steps(list_steps, 12_000).keys() == {"quadratic"}
 
 
 def preview_import(path, content):
