@@ -237,7 +237,8 @@ class MemoryRanking:
 
         # Candidates found only by words are ranked by their plain cosine, which saves a third call to the index.
         farthest = min(nearest.values(), default=1.0)
-        scores = {name: min(similarities[name], farthest) for name in by_words if name in similarities} | nearest
+        ceiling = 1.0 if is_exhausted else farthest  # A vector that a full search has missed was added meanwhile.
+        scores = {name: min(similarities[name], ceiling) for name in by_words if name in similarities} | nearest
         return _Meaning(scores, similarities, farthest, is_exhausted)
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:

@@ -15,6 +15,7 @@ from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.recall.memories.ranking import MemoryRanking
 from mnemolog.recall.weights import WEIGHTS
 from tests.support.sharing import memory, shared_folder  # noqa: F401 -- fixtures
 
@@ -192,6 +193,21 @@ def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, 
         may_index.set()
     assert ([item.text for item in context.items], context.missing) == ([RULE], 2)
     assert set(waits) == {0}
+
+
+def test_a_rule_is_found_although_its_vector_arrives_amid_the_search(memory, monkeypatch):
+    memory.add("handbook / Office: Lunch is at noon.", user=SHARED)
+    memory.retire(memory.add(f"handbook / Travel: {RULE.replace('140', '410')}", user=SHARED).id)
+    rule = memory.add(f"handbook / Travel: {RULE}", user=SHARED)
+    memory.wait_indexed(user=SHARED)
+    find_near = MemoryRanking._find_near
+
+    async def find_before_arrival(self, *arguments):
+        nearest, is_exhausted = await find_near(self, *arguments)
+        return {name: cosine for name, cosine in nearest.items() if name.id != rule.id}, is_exhausted
+
+    monkeypatch.setattr(MemoryRanking, "_find_near", find_before_arrival)
+    assert list_shared(memory) == [rule.text]
 
 
 def test_an_answer_is_stored_and_recalled_while_their_partition_is_away(memory, monkeypatch):
