@@ -49,6 +49,9 @@ def list_all_reads(ids, erasures):
         ("GET", "/memories/count?user=ann", None),
         ("GET", f"/messages/{ids['message']}", None),
         ("POST", "/v1/admin/retentionConfig/preview", {"messageDays": 30}),
+        ("GET", "/sessions?user=cem", None),
+        ("GET", "/events?user=cem&session=order", None),
+        ("GET", "/audit/replay?user=cem", None),  # Ann's would read her space's slot, which has everybody's sessions.
     ]
 
 
@@ -67,6 +70,7 @@ def store_others(http, space, people):
         write(http, "POST", "/conversations/chat/messages", {"user": user, "messages": messages})
         write(http, "POST", "/memories/batch", {"memories": [{"user": f"{user}-{n}", "text": "x"} for n in range(5)]})
         store_session(http, space, user, 10)
+        write(http, "POST", "/events", {"user": f"{user}-0", "session": "order", "type": "paid"})
 
 
 def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
@@ -112,6 +116,7 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         serving(None, "--no-auth", **settings) as http,
     ):
         ids = store_ann(http)
+        write(http, "POST", "/events", {"user": "cem", "session": "order", "type": "paid"})
         write(http, "POST", "/memories", {"user": "bob", "text": "x"})
         memory = write(http, "POST", "/memories", {"user": "ann", "text": "x"})["id"]
         http.delete(f"/memories/{memory}").raise_for_status()
