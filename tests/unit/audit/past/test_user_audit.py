@@ -1,6 +1,7 @@
 """The audit of a user has what the user's own export has, and nothing of anybody else."""
 
 import asyncio
+import os
 import re
 import tracemalloc
 from dataclasses import replace
@@ -22,6 +23,7 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.person_records import RecordFinder
 from mnemolog.projections.projector import project
 from mnemolog.service.audit.replay import Replay, find_user_slots
+from mnemolog.workers.retention import eraser
 from tests.support import sample_commands as commands
 from tests.support.audit.routes import audits_of, got, served
 from tests.support.pipeline import Pipeline
@@ -148,6 +150,24 @@ def test_guarantee_7_an_audit_of_a_user_shows_nothing_that_is_being_erased(erase
     for answer in (replay(shop, as_of=before), show(shop), export(shop, tmp_path)):
         assert find_words(answer) == expected
     assert not find_words(replay_by_views(shop, as_of=before)) & gone
+
+
+def test_every_event_is_listed_as_erased_at_each_step_of_its_erasure():
+    line = Pipeline()
+    line.say(*(commands.add_event(session, "ann") for session in ("order", "order", "refund")))
+    space = line.facts()[0].headers["ce_subject"]
+    before = to_text(line.now + 500)
+    line.say(commands.hide("space", space), commands.erase("space", space))
+    (sequencer,) = line.sequencings
+
+    counts = []
+    while proposals := eraser.proposals(sequencer.state, os.urandom, facts=1):
+        past = replay_by_views(line, as_of=before)
+        counts.append((len(past.events), len(past.erased)))
+        asyncio.run(line.log.append(0, proposals))
+        asyncio.run(sequencer.step())
+    assert len(counts) > 2
+    assert set(counts) == {(0, 3)}
 
 
 def test_only_the_scan_finds_a_users_last_event_after_it_got_another_emitter():
