@@ -60,7 +60,7 @@ def _answers_stored_question(
     group = acceptance.facts[0].stream
     replies = [part for part in command.parts if isinstance(part, message.NewMessage)]
     for name in {reply.question or reply.reply_to for reply in replies}:
-        question = message.find_question(reader, context, group, name, 0)
+        question = message.find_question(reader, context, group, name, None)
         if question and reader.list_facts(group, message.entry(question), 1)[0].ordinal < acceptance.ordinal:
             return True
     return False
