@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 import httpx
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from bench.rounds import Cost, run_rounds
+from bench.rounds import Cost, read_cpu_seconds, run_rounds
 from bench.tables import format_table
 from deploy.stack.kafka import Broker, free_port
 from deploy.stack.redis import Redis
@@ -69,9 +69,8 @@ class Worker(NamedTuple):
         return next(int(line.split()[1]) for line in lines if line.startswith(name))
 
     def read_cpu_ms(self) -> float:
-        """Return the CPU time of its threads. The process's own counter is too coarse, with its steps of 10 ms."""
-        threads = Path(f"/proc/{self.process.pid}/task").glob("*/schedstat")
-        return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e6
+        """Return the CPU time that it has used."""
+        return read_cpu_seconds(self.process.pid) * 1_000
 
     def count_ready_standbys(self) -> int:
         """Return for how many partitions it has caught up as a standby."""
