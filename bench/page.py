@@ -27,9 +27,6 @@ _SERVERS = (
     ("appends", "Folder: append over HTTP, median ms", "one client, after 20,000 events, p50 ms"),
     ("appends", "Folder: appends a second, 32 clients", "appends per second, 32 clients"),
     ("audit", "Folder: facts verified a second, of 120,000", "walked, decided again, views compared per second"),
-    ("kafka", "Kafka: commands decided a second, one partition", "single-event commands sequenced per second"),
-    ("publishing", "Kafka: commands published a second, of 100,000", "published and acknowledged, commands/s"),
-    ("kafka", "Kafka: command to outcome at 100 a second, p99 ms", "command to its outcome at 100/s, p99, ms"),
 )
 
 

@@ -9,7 +9,8 @@ _LIST = """\
 - From a context of about 1,000 tokens, a model answers {right:.1%} of held-out LoCoMo questions rightly, and
   {peer_right:.0%} from LanceDB's hybrid search. That is model-labelled, by a
   [lenient judge](docs/reference/measurements.md#answers), so compare it with no other published figure.
-- On a folder and two slow cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages.
+- On Kafka and two slow cores, at ten turns a second, a published turn is readable after a median of {kafka_ms:.0f} ms.
+- On a folder, a whole turn with its recall takes {turn_ms:.0f} ms among 10,000 messages.
 - [Peers win](docs/reference/measurements.md#compared-with-other-stores) at simpler jobs. chromadb mostly
   searches faster, in less memory and disk. LanceDB takes short turns faster, and quix-streams numbers
   messages with less CPU time."""
@@ -21,6 +22,7 @@ def render_list(docs: Path) -> str:
     return _LIST.format(
         right=read_figure(page, "mnemolog's default context", "LoCoMo"),
         peer_right=read_figure(page, "LanceDB's hybrid search", "LoCoMo"),
+        kafka_ms=read_figure(page, "ms until readable", "10/s"),
         turn_ms=read_figure(page, "**A turn**", "10,000"),
     )
 
