@@ -57,7 +57,7 @@ class _Benchmark:
                 total = sum(costs.values())
                 self._put("**A turn**, CPU ms without Kafka", rate, total - costs["Kafka"])
                 for stage, cost in costs.items():
-                    self._put(stage, rate, cost)
+                    self._put("Kafka, in addition" if stage == "Kafka" else stage, rate, cost)
 
                 cores = format_number(total * (rate or _COMPUTED_RATE) / 1_000)
                 self._rows["cores, with Kafka"][rate] = (
@@ -67,7 +67,7 @@ class _Benchmark:
                     latencies = loads.measure_latency(deployment, self._make_turns(rate, 1), _REDIS_POLL_SECONDS)
                     self._put_latency("ms until readable", rate, latencies)
 
-            self._put("peak MiB of the three workers", BACKLOG, sum(map(deployment.read_peak_mib, self._ours.roles)))
+            self._put("peak MiB, sum of the workers", BACKLOG, sum(map(deployment.read_peak_mib, self._ours.roles)))
 
     def measure_peer(self) -> None:
         worker = (str(install_peers(PEER_PACKAGES, "kafka-peers")), str(Path(__file__).with_name("peer.py")))
@@ -91,7 +91,7 @@ class _Benchmark:
                 schedule = make_schedule(make_line, count, rate)
                 cost = loads.measure_cpu(deployment, schedule)["vectors"]
                 self._put("**A chat line**, CPU ms of `vectors`", rate, cost)
-                self._put("the bare model's share of that", rate, _measure_model(embedder, schedule) / cost)
+                self._put("% of that in the bare model", rate, 100 * _measure_model(embedder, schedule) / cost)
                 if rate:
                     schedule = make_schedule(make_line, count, rate, 1)
                     latencies = loads.measure_latency(deployment, schedule, _QDRANT_POLL_SECONDS, rate // _TIMED_LINES)
@@ -107,11 +107,11 @@ class _Benchmark:
             tenant = ("--tenant", TENANT_NAME)
             user, now = min(deployment.sent), datetime.now(UTC).isoformat()
             seconds = loads.measure_command(deployment, "audit", "replay", *tenant, "--user", user, "--as-of", now)
-            self._put(f"**{self._options.backlog:,} stored turns**, CPU s to replay a user", BACKLOG, seconds)
-            self._put("to rebuild the views", BACKLOG, loads.measure_command(deployment, "projections", "rebuild"))
+            self._put(f"**{self._options.backlog:,} stored turns**, CPU s of `audit replay`", BACKLOG, seconds)
+            self._put("of a checked rebuild", BACKLOG, loads.measure_command(deployment, "projections", "rebuild"))
 
             deployment.run("retention", "set", *tenant, "--message-days", "0")
-            self._put("to sweep them all", BACKLOG, loads.measure_command(deployment, "retention", "sweep"))
+            self._put("of sweeping them all", BACKLOG, loads.measure_command(deployment, "retention", "sweep"))
             deployment.locate_views()
             deployment.wait_until(lambda: not deployment.count_arrived())
 

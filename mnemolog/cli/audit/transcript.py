@@ -127,7 +127,7 @@ def _describe_erased(lost: Json, session_names: Mapping[str, str]) -> str:
     if not lost["sure"]:
         parts.append("may have been written later")
     if not lost["ownerKnown"]:
-        parts.append("its user is no longer known")
+        parts.append("may have been another user's")
     return "; ".join(parts)
 
 
