@@ -21,7 +21,7 @@ jobs:
     name: Tests (${{ matrix.part }})
     if: github.ref_type != 'tag'
     runs-on: ubuntu-latest
-    timeout-minutes: 90 # .ci/run begins no slow test after 74.
+    timeout-minutes: 90 # .ci/run begins no slow test after 82.
     strategy:
       fail-fast: false
       matrix:
