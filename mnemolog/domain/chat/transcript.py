@@ -63,9 +63,22 @@ def _split(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, s
             # Ids begin with their timestamp, so this question precedes all items. A later one would be erased.
             older_turns.setdefault(question, []).append(item)
             continue
+        elif question and question not in turns:
+            _insert_turn(turns, question)
         turns.setdefault(question or last_question, []).append(item)
 
     return [*(older_turns[question] for question in sorted(older_turns)), *turns.values()]
+
+
+def _insert_turn(turns: dict[str, list[_Item]], erased_question: str) -> None:
+    """Add an empty turn where its question stood. At the end, its reply would seem to answer a later question."""
+    timestamp = erased_question[:_TIMESTAMP_CHARACTERS]
+    later_turns = []
+    while next(reversed(turns), "")[:_TIMESTAMP_CHARACTERS] > timestamp:
+        later_turns.append(turns.popitem())
+
+    turns[erased_question] = []
+    turns.update(reversed(later_turns))
 
 
 def get_pending_batch(row: Mapping[str, Any]) -> str | None:

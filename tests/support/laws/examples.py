@@ -29,6 +29,7 @@ EXAMPLES = {
     "what is private stays private": "a=said; b=confided; c=messages expire",
     "a filter sees the sources of a memory": "a=marked",
     "a late retry brings no expired rule back": "a=shared; b=memories expire; c=retry@a",
+    "a late reply keeps its place without its question": "a=said; b=said; c=said; d=regenerate@b; e=delete question@b",
     # Passing time
     "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=reuse key after days",
     "an aged message withdraws no reply": "a=said; b=begin reply; c=month passes with policy; d=publish reply",

@@ -163,3 +163,18 @@ def test_the_usage_log_names_only_a_user_who_has_data(data, me, run):
     usage = run("audit", "usage", "--json").out
     assert [json.loads(line)["action"] for line in usage.splitlines() if me.user in line] == ["audit"]
     assert "forgotten" not in usage
+
+
+def test_a_late_reply_stays_in_the_place_of_its_erased_question(memory, me, request):
+    chat = me.conversation("move")
+    chat.add("user", "Hello.")
+    van = chat.begin_turn("Book a van.")
+    chat.begin_turn("And boxes.").finish("Ordered.")
+    chat.add("user", "Cancel my lease?")
+    reply = van.finish("Done.")
+
+    chat.delete_message(reply.question)
+
+    expected = ["Hello.", "Done.", "And boxes.", "Ordered.", "Cancel my lease?"]
+    assert [message.text for message in chat.messages()] == expected
+    assert memory.replay(user=request.node.name, as_of=reply.created).messages == chat.messages()
