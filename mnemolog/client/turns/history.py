@@ -10,7 +10,7 @@ from mnemolog.client import models, recall
 from mnemolog.client.decoding import decode
 from mnemolog.client.models import Json, Message
 from mnemolog.client.requests import ClientRequest, make_request, set_key
-from mnemolog.domain.chat.transcript import order_by_turn
+from mnemolog.domain.chat.transcript import Link, order_by_turn
 
 MOST_HELD = 1_000
 """How many messages `sync` compares at a time."""
@@ -58,7 +58,7 @@ def append(
 def order_messages(messages: Sequence[Message]) -> list[Message]:
     """Return the messages of several pages with each reply under its question, oldest first."""
     in_storing_order = sorted(messages, key=lambda message: message.number)
-    return order_by_turn(in_storing_order, lambda message: (message.id, message.role, message.question))
+    return order_by_turn(in_storing_order, lambda item: Link(item.id, item.number, item.role, item.question))
 
 
 def _prepare_held(message: Any) -> Any:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from mnemolog.domain.chat.bookkeeping import is_note
 from mnemolog.domain.chat.speech import NO_WORDS
@@ -25,18 +25,31 @@ ACCEPTS = "mnemolog.accepts"
 """The metadata key of a message that accepts the batch of pending messages with this name."""
 FOLLOWS = "mnemolog.follows"
 """The metadata key of a relayed question for the message that stood before it in its request."""
-_TIMESTAMP_CHARACTERS = len("00000000-0000")  # the start of an id, which is its time in ms
 _Item = TypeVar("_Item")
 _Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
+class Link(NamedTuple):
+    """The fields of a message that decide its turn. `question` is the id of the message that it answers."""
+
+    id: str
+    number: int | None
+    role: str
+    question: str | None
+
+
+class _Turn(NamedTuple, Generic[_Item]):
+    began: str
+    items: list[_Item]
+
+
 def split_turns(rows: Sequence[_Row]) -> list[list[_Row]]:
     """Return the turns of messages that are given in the order of storing."""
-    return _split(rows, lambda row: (row["id"], row["role"], row.get("question")))
+    return _split(rows, lambda row: Link(row["id"], row.get("number"), row["role"], row.get("question")))
 
 
-def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[_Item]:
-    """Move each reply under its question. `describe` returns a message's id, its role and the id of its question.
+def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[_Item]:
+    """Move each reply under its question.
 
     A reply is stored after later questions if turns overlap, or if it was regenerated.
     """
@@ -48,36 +61,57 @@ def order_rows(rows: Sequence[_Row]) -> list[_Row]:
     return [row for turn in split_turns(rows) for row in turn]
 
 
-def _split(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[list[_Item]]:
+def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[list[_Item]]:
     """Group items by their question. Replies to questions from before the first item come first."""
-    turns: dict[str, list[_Item]] = {}
+    links = [describe(item) for item in items]
+    turns: dict[str, _Turn[_Item]] = {}
     older_turns: dict[str, list[_Item]] = {}
-    first_timestamp = describe(items[0])[0][:_TIMESTAMP_CHARACTERS] if items else ""
     last_question = ""  # the key of the messages before the first question
 
-    for item in items:
-        identifier, role, question = describe(item)
-        if role.upper() == "USER":
-            question = last_question = identifier
-        elif question and question not in turns and question[:_TIMESTAMP_CHARACTERS] <= first_timestamp:
-            # Ids begin with their timestamp, so this question precedes all items. A later one would be erased.
+    for index, (item, link) in enumerate(zip(items, links, strict=True)):
+        question = link.question or last_question
+        if link.role.upper() == "USER":
+            question = last_question = link.id
+
+        if question in turns:
+            turns[question].items.append(item)
+        elif question == last_question:
+            turns[question] = _Turn(_get_timestamp(question), [item])
+        elif question in older_turns or _is_before_first(question, links, index):
             older_turns.setdefault(question, []).append(item)
-            continue
-        elif question and question not in turns:
-            _insert_turn(turns, question)
-        turns.setdefault(question or last_question, []).append(item)
+        else:
+            # If the question was erased before an import, its id has no true timestamp.
+            _insert_turn(turns, question, _Turn(_get_timestamp(min(question, link.id)), [item]))
 
-    return [*(older_turns[question] for question in sorted(older_turns)), *turns.values()]
+    return [*(older_turns[question] for question in sorted(older_turns)), *(turn.items for turn in turns.values())]
 
 
-def _insert_turn(turns: dict[str, list[_Item]], erased_question: str) -> None:
-    """Add an empty turn where its question stood. At the end, its reply would seem to answer a later question."""
-    timestamp = erased_question[:_TIMESTAMP_CHARACTERS]
+def _get_timestamp(identifier: str) -> str:
+    """Return the start of an id, which is its time in ms."""
+    return identifier[: len("00000000-0000")]
+
+
+def _is_before_first(question: str, links: Sequence[Link], reply_index: int) -> bool:
+    """Tell whether a reply's missing question precedes the first message. Otherwise it was erased from among them.
+
+    The ids of one batch or import share their timestamp. Then a gap in the numbers just before the reply decides. An
+    export has no numbers, and needs none, since it has the whole conversation.
+    """
+    asked, began = _get_timestamp(question), _get_timestamp(links[0].id)
+    if asked != began:
+        return asked < began
+
+    previous, reply = links[max(reply_index - 1, 0)].number, links[reply_index].number
+    return previous is not None and reply is not None and reply <= previous + 1
+
+
+def _insert_turn(turns: dict[str, _Turn[_Item]], erased_question: str, turn: _Turn[_Item]) -> None:
+    """Add a turn where its question stood. At the end, a late reply would seem to answer a later question."""
     later_turns = []
-    while next(reversed(turns), "")[:_TIMESTAMP_CHARACTERS] > timestamp:
+    while turns and next(reversed(turns.values())).began > turn.began:
         later_turns.append(turns.popitem())
 
-    turns[erased_question] = []
+    turns[erased_question] = turn
     turns.update(reversed(later_turns))
 
 

@@ -13,6 +13,7 @@ from mnemolog import AsyncMemory, Memory
 from mnemolog.audit.past import user_slots
 from mnemolog.audit.past.user_facts import UserFacts
 from mnemolog.client import Invalid, NotAllowed, TooLarge
+from mnemolog.domain.copies.person_copy import page
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
@@ -178,3 +179,17 @@ def test_a_late_reply_stays_in_the_place_of_its_erased_question(memory, me, requ
     expected = ["Hello.", "Done.", "And boxes.", "Ordered.", "Cancel my lease?"]
     assert [message.text for message in chat.messages()] == expected
     assert memory.replay(user=request.node.name, as_of=reply.created).messages == chat.messages()
+
+
+def test_a_moved_reply_stays_in_the_place_of_its_erased_question(memory, me, request):
+    for question, answer in [("Book a van.", "Done."), ("And boxes.", "Ordered."), ("Thanks.", "Welcome.")]:
+        me.conversation("move").begin_turn(question).finish(answer)
+    copy = memory.for_user(f"copy of {request.node.name}")
+    memory.import_person(me.export(), user=f"copy of {request.node.name}")
+    chat = copy.conversation("move")
+
+    chat.delete_message(chat.messages()[2].id)
+
+    expected = ["Book a van.", "Done.", "Ordered.", "Thanks.", "Welcome."]
+    assert [message.text for message in chat.messages()] == expected
+    assert sorted(expected, key=page(copy.export()).index) == expected
