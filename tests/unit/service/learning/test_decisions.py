@@ -338,3 +338,22 @@ def test_a_reversal_leaves_out_what_was_learned_again(person, is_forgotten):
 
     assert [conflict.text for conflict in person.undo(of=undo.id).apply().conflicts] == [HOME]
     assert list_texts(person) == [FORGET if is_forgotten else HOME, CHESS]
+
+
+@pytest.mark.parametrize("copies", [1, 2], ids=["one copy", "two copies"])
+@pytest.mark.parametrize("decision", ["retire", "reword", "none"])
+def test_erasing_a_repetition_restores_its_earlier_copy_only_if_nobody_has_overruled_it(person, decision, copies):
+    say(person, "first", ADDRESS)
+    for _ in range(copies):
+        say(person, "again", ADDRESS)
+    (latest,) = person.list()
+    assert len(person.list(retired=True)) == copies
+
+    if decision == "retire":
+        person.retire(latest.id)
+    elif decision == "reword":
+        person.update(latest.id, text=NEW_HOME)
+    person.conversation("again").delete()
+
+    assert [entry.text for entry in person.list()] == ([HOME] if decision == "none" else [])
+    assert (f"(outdated): {ADDRESS}" in recall(person)) == (decision != "none")
