@@ -8,6 +8,12 @@
 // 2. Recalled text goes to the model only. What the SDK returns for you to save has a note in its place.
 // 3. A call is stored before it runs. It does not run if its reply is cut or withdrawn, or if it has a result.
 // 4. Of two requests at once, as after a double click on a question or an approval, only one runs a tool.
+//    The other may throw `NoAnswer` with the reason "overtaken". Send that request again to get the answer.
+//
+// To use your own tools, pass them as `tools`, and give the SDK the tools that `withMemory` returns.
+// To retry within a day, pass the same `question` and `key`. A finished turn returns the stored answer.
+// To continue after `needsApproval`, pass `resumes`. The call runs even if the user has sent another message since.
+// To regenerate an answer, pass `regenerates`. To edit a question, pass `edits` and a new `key`.
 import {
   jsonSchema,
   type JSONSchema7,

@@ -1,4 +1,4 @@
-// This continues the programs of docs/connect/http.md. The test compares what it prints.
+// This continues examples/http_chat.mts and the program in docs/connect/http.md. The test compares what it prints.
 import { jsonSchema, type LanguageModel, streamText, tool, type ToolSet } from "ai";
 
 const path = { name: "edited" };

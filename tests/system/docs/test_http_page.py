@@ -85,7 +85,8 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
     for package in install.removeprefix("npm install ").split():
         assert re.search(rf" {re.escape(package)}[.@]\d", pins), package
     more = (ROOT / "tests/support/typescript/more.mts").read_text("utf-8")
-    (tmp_path / "app.mts").write_text("".join([*read_programs("connect/http.md", "ts"), more]))
+    example = (ROOT / "examples/http_chat.mts").read_text("utf-8")
+    (tmp_path / "app.mts").write_text("".join([example, *read_programs("connect/http.md", "ts"), more]))
     call = {"id": "c1", "type": "function", "function": {"name": "list_teas", "arguments": "{}"}}
     texts = ["Assam and Sencha.", "We have Assam and Sencha."]
     replies = iter([{"content": None, "tool_calls": [call]}, *({"content": text} for text in texts)])
