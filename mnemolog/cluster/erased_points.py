@@ -13,7 +13,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
 from mnemolog.projections.qdrant_index.client import CollectionMissing
 from mnemolog.projections.qdrant_index.dump import QdrantDump
-from mnemolog.projections.vectors.indexer import changes
+from mnemolog.projections.vectors.memory_changes import changes
 from mnemolog.server.retention.unpurged import VECTORS, NotPurged
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog

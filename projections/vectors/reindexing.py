@@ -26,7 +26,8 @@ from mnemolog.domain.ports.storage import (
 )
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.projections.embedding.encoding import TextRefused
-from mnemolog.projections.vectors.indexer import Indexer, changes
+from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.projections.vectors.memory_changes import changes
 from mnemolog.projections.views import keys
 
 _SAMPLES = 25

@@ -20,7 +20,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, FactRecord, Transaction
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.vectors import indexer
+from mnemolog.projections.vectors import indexer, lookahead
 from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
@@ -492,7 +492,7 @@ async def test_short_texts_go_between_the_windows_of_a_long_one() -> None:
 
     plant.embedder.between = written
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(indexer, "_LOOKAHEAD_PAUSE_SECONDS", 0.0)
+        patch.setattr(lookahead, "_PAUSE_SECONDS", 0.0)
         await plant.indexer.step()
     assert found[0] == 0
     assert found[-1] == 1
@@ -513,7 +513,7 @@ async def test_the_work_on_a_long_text_ends_when_its_memory_is_deleted() -> None
 
     plant.embedder.between = deleted
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(indexer, "_LOOKAHEAD_PAUSE_SECONDS", 0.0)
+        patch.setattr(lookahead, "_PAUSE_SECONDS", 0.0)
         assert await plant.indexer.step() == 1
     assert plant.embedder.parts == 2
     assert await plant.vectors.count() == 0

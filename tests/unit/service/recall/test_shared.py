@@ -14,7 +14,7 @@ from mnemolog.domain.values.ids import slot_in
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.freshness import Freshness
-from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.projections.vectors.point_maker import PointMaker
 from mnemolog.recall.memories.ranking import MemoryRanking
 from mnemolog.recall.weights import WEIGHTS
 from tests.support.sharing import memory, shared_folder  # noqa: F401 -- fixtures
@@ -174,7 +174,7 @@ def test_a_recalled_answer_is_outdated_once_its_rule_is_retired(memory):
 
 def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, monkeypatch):
     may_index, waits = threading.Event(), []
-    embed, wait_until_fresh = Indexer._embed_texts, Freshness.wait_until_fresh
+    embed, wait_until_fresh = PointMaker.embed, Freshness.wait_until_fresh
 
     async def embed_later(self, *arguments):
         await asyncio.to_thread(may_index.wait)
@@ -184,7 +184,7 @@ def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, 
         waits.append(seconds)
         return wait_until_fresh(self, partition, scope, offset, vector, seconds)
 
-    monkeypatch.setattr(Indexer, "_embed_texts", embed_later)
+    monkeypatch.setattr(PointMaker, "embed", embed_later)
     monkeypatch.setattr(Freshness, "wait_until_fresh", note_wait)
     try:
         memory.add_many([{"text": RULE}, {"text": "Lunch is at noon."}], user=SHARED)
