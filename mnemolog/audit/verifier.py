@@ -233,6 +233,10 @@ class Streams:
                 chain = chain or stated_chain
                 previous_version = version
 
+    def count_missing(self) -> int:
+        """Count the gaps in the streams' versions. Missing final versions and missing streams leave no gap."""
+        return sum(max(links) + 1 - len(links) for links in self.versions.values())
+
     def links(self, slot: int) -> list[bytes]:
         """Return a slot's links in the order of their ordinals. Raises Refused if one is missing."""
         links = self.ordinals.get(slot, {})
@@ -260,7 +264,11 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     streams.check_chains(whole=is_complete)
     if not is_complete:
         refuse_if(heads, "a filtered export cannot be compared with heads")
-        return f"{_format_count(count, 'fact')}, a part of a log, internally consistent"
+        return (
+            f"{_format_count(count, 'fact')}, a part of a log, internally consistent; "
+            f"{_format_count(streams.count_missing(), 'version')} missing before or between the exported facts; "
+            "only a complete log proves that nothing was removed"
+        )
 
     # A complete log must give the manifest's size and root for each slot, and extend each signed head.
     computed_heads = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}

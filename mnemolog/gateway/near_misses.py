@@ -31,7 +31,7 @@ _SELECTORS = (
     ),
 )
 """Filter and sort parameters that are common in other list APIs."""
-_AUDIT_SELECTORS = ("stream", "actor", "command")
+_AUDIT_SELECTORS = ("stream", "actor", "command", "writer", "type", "session", "what", "find")
 _MODES = ("as_of", "dry_run")
 """Parameters that would change the meaning of any request, not only of a list."""
 _TRIALS = {"dryrun", "preview"}

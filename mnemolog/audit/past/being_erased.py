@@ -18,10 +18,11 @@ from typing import Any
 from mnemolog.audit.log_reader import Facts, pages
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted
 from mnemolog.domain.aggregates.person import PersonErasing
-from mnemolog.domain.aggregates.session import SessionCreated
+from mnemolog.domain.aggregates.session import SessionCreated, SessionErased
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.owner import OwnerErased
 from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.schema import dump_given
@@ -143,6 +144,10 @@ class HidingReader:
         # An erasure in a group hides nothing further: the group's other messages stay readable.
         if kind_of(name) != _GROUP_KIND:
             self._entries.setdefault((name, entry), attribution)
+        # When several events expire together, the subject is only the first of them.
+        if kind == SessionErased.TYPE and entry != own_id(name):
+            for erased_fact in canonical_json.reread(record.value)["body"]["took"]:
+                self._entries.setdefault((name, erased_fact["subject"]), attribution)
 
         if kind == OwnerErased.TYPE:
             payload = decode_fact(record, linked=False).payload

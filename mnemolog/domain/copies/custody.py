@@ -99,7 +99,7 @@ CUSTODY: dict[type[Payload], Custody] = {
     strategy.StrategyRearmed: _declare_bookkeeping("type due"),
     strategy.ExtractionCompleted: _declare_bookkeeping(),
     session.SessionErased: _declare_lasting(
-        "took ended version next events tokens created last_event fired left", OnRestore.ERASE
+        "took ended version next events tokens created last_event fired left aged", OnRestore.ERASE
     ),
     memory.MemoryAdded: _declare_content(
         "agent invoker content metadata key conversation", "created expires learned pinned"

@@ -20,7 +20,8 @@ from mnemolog.domain.values.records import FactRecord
 
 _MAX_READ_RECORDS, _MAX_PAGE_RECORDS = 2_048, 20_000
 """The maximum number of records per read, and per page."""
-_CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")  # such as `120.0.87`
+_PLACE = r"[0-9]{1,18}(-[0-9]{1,4})?"
+_CURSOR = re.compile(rf"{_PLACE}(\.{_PLACE})*")  # such as `120.0.87` or `120-3.0.87`
 _T = TypeVar("_T")
 
 
@@ -36,16 +37,27 @@ Take = Callable[[int, Sequence[FactRecord]], Awaitable[Sequence[LoggedItem[_T]]]
 """Returns the wanted items among a partition's records, in order."""
 
 
-def cursor(places: Sequence[int]) -> str:
+def cursor(places: Sequence[int | Place]) -> str:
     """Format one offset per partition as a cursor, such as `120.0.87` for three partitions."""
     return ".".join(map(str, places))
 
 
-def places_of(text: str, partitions: int) -> list[int]:
-    """Parse a cursor into one offset per partition; "start" gives zeros. Raises InvalidQuestion if it is invalid."""
+class Place(NamedTuple):
+    """A follower's position in a partition: the next record, and how many of that record's entries were delivered."""
+
+    offset: int
+    delivered: int = 0
+
+    def __str__(self) -> str:
+        """Return the position as a part of a cursor."""
+        return f"{self.offset}-{self.delivered}" if self.delivered else str(self.offset)
+
+
+def places_of(text: str, partitions: int) -> list[Place]:
+    """Parse a cursor into one position per partition; "start" gives zeros. Raises InvalidQuestion if it is invalid."""
     if text == "start":
-        return [0] * partitions
-    places = [int(offset) for offset in text.split(".")] if _CURSOR.fullmatch(text) else []
+        return [Place(0)] * partitions
+    places = [Place(*map(int, part.split("-"))) for part in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
         message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)
@@ -60,7 +72,7 @@ async def read_view_offsets(store: Store, partitions: int) -> list[int]:
 
 def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
     """Return the offsets at which a page starts: those of the cursor `before`, capped at `ends`, or else `ends`."""
-    places = ends if before is None else places_of(before, len(ends))
+    places = ends if before is None else [place.offset for place in places_of(before, len(ends))]
     return [min(pair) for pair in zip(places, ends, strict=True)]
 
 

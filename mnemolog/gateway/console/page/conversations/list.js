@@ -15,11 +15,11 @@ export const selectSessions = (person) =>
   hasRight("auditor") ? person.sessions.filter(({ created }) => Date.parse(created) <= (route.at ?? Infinity)) : [];
 
 export function renderSessions(person) {
-  return selectSessions(person).map(({ id, created, own, owner }) =>
+  return selectSessions(person).map(({ id, created, own, owner, name, events }) =>
     renderRow(
       created,
-      ["Session of ", userText(own ? person.user : owner)],
-      "session",
+      name ? [userText(name), " ", h("span.chip", "session")] : ["Session of ", userText(own ? person.user : owner)],
+      events === undefined ? "session" : [plural(events, "event"), route.at !== null && " now"],
       makeLink(["session", person.user, id]),
     ),
   );

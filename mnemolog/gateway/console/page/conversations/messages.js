@@ -30,7 +30,7 @@ export function renderMessages(messages, renderExtra = () => null) {
   const shownTime = route.at ?? Infinity;
   const days = messages.map(({ created }) => formatTime(created, "week"));
   return messages.map((message, n) => {
-    const { id, number, speaker, created, kind } = message;
+    const { id, number, speaker, created, eventType } = message;
     const deleted = message.deleted?.at <= shownTime && message.deleted;
     const classes = [
       "article.turn",
@@ -44,15 +44,16 @@ export function renderMessages(messages, renderExtra = () => null) {
       days[n] !== days[n - 1] && h("p.dayline", days[n]),
       h(
         classes.filter(Boolean).join("."),
-        { "data-id": id, "aria-label": `Message ${number} from ${speaker}` },
-        h("span.no.num", { title: "Number in this conversation" }, number),
+        { "data-id": id, "aria-label": `${eventType ? "Event" : "Message"} ${number} from ${speaker}` },
+        h("span.no.num", { title: eventType ? "Sequence id" : "Number in this conversation" }, number),
         h(
           "div.say",
           h(
             "div.from",
             h("b", userText(speaker)),
             h("time", { title: formatTime(created, "full") }, formatTime(created, "second")),
-            kind && kind !== "message" && h("span.chip", userText(kind)),
+            eventType && h("span.chip", userText(eventType)),
+            eventType && message.updated && h("span", `updated ${formatMoment(message.updated)}`),
             renderWithdrawn(message),
             message.isPending &&
               h("span.chip.then", { title: "Not searched, given or learned until it has a reply" }, "pending"),
@@ -60,7 +61,10 @@ export function renderMessages(messages, renderExtra = () => null) {
           ),
           deleted
             ? h("div.bubble", `Deleted on ${formatMoment(deleted.at)} by ${formatActor(deleted.actor)}.`)
-            : [renderBody(message), message.calls?.map((call) => renderCall(call, renderExtra))],
+            : [
+                eventType ? renderEventBody(message.body) : renderBody(message),
+                message.calls?.map((call) => renderCall(call, renderExtra)),
+              ],
         ),
       ),
     ];
@@ -88,11 +92,23 @@ function renderCall({ name, arguments: args, result }, renderExtra) {
   );
 }
 
-function renderData(text) {
-  const block = h("pre.data", userText(shorten(text, LONG_DATA)));
+function renderData(text, length = LONG_DATA) {
+  const block = h("pre.data", userText(shorten(text, length)));
   const showAll = () => fill(block, userText(text));
-  if (text.length > LONG_DATA) block.append(" ", h("button.link", { onclick: showAll }, "Show all"));
+  if (text.length > length) block.append(" ", h("button.link", { onclick: showAll }, "Show all"));
   return block;
+}
+
+/** Return an event's whole body: a text in `content` as a message, and all other fields as JSON. */
+function renderEventBody(body) {
+  if (!Object.keys(body).length) return h("p.from", "No body.");
+  const { content, ...others } = body;
+  const hasText = typeof content === "string" && content.trim() !== "";
+  const data = hasText ? others : body;
+  return [
+    hasText && renderBody({ text: content }),
+    Object.keys(data).length > 0 && h("section.call", renderData(JSON.stringify(data, null, 2), LONG)),
+  ];
 }
 
 function renderBody({ text, technical, calls }) {

@@ -32,13 +32,19 @@ export async function request(path, { method = "GET", query = {}, body, key } = 
     throw new ApiError(0, "The server does not answer.");
   }
   if (!response.ok) throw await readError(response);
-  return parseJson(await response.text());
+  return parseJson(await response.text(), path.startsWith("audit/"));
 }
 
+const LONG_NUMBER = /[:,[]\s*-?\d{16}/;
+
+/** Keep the digits of an integer that JavaScript would round, such as an id in an event's body, if the browser can. */
+const keepDigits = (key, value, context) =>
+  Number.isInteger(value) && !Number.isSafeInteger(value) && context ? JSON.rawJSON(context.source) : value;
+
 /** Return null for what is not JSON: a proxy may answer with HTML. */
-export const parseJson = (text) => {
+export const parseJson = (text, exact = false) => {
   try {
-    return text ? JSON.parse(text) : null;
+    return text ? JSON.parse(text, exact && LONG_NUMBER.test(text) ? keepDigits : undefined) : null;
   } catch {
     return null;
   }

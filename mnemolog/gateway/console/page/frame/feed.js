@@ -1,6 +1,6 @@
 /* The live log. After a lost connection, the next one delivers what was missed. Hidden pages have no connection. */
 
-import { ApiError, BASE, readError, sleep } from "./api.js";
+import { ApiError, BASE, parseJson, readError, sleep } from "./api.js";
 import { hooks } from "./frame.js";
 
 const PAUSE = 1000;
@@ -35,7 +35,7 @@ export function followLog(after, query, onEntries, onLost = () => {}) {
       const entries = [];
       for (const event of events) {
         for (const line of event.split("\n")) {
-          if (line.startsWith("data: ")) entries.push(JSON.parse(line.slice(6)));
+          if (line.startsWith("data: ")) entries.push(parseJson(line.slice(6), true));
           if (line.startsWith("id: ")) at = line.slice(4);
         }
       }

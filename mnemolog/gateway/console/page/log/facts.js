@@ -19,7 +19,7 @@ const VERBS = {
   "memory-updated": "changed",
   "memory-deleted": "deleted",
   "message-added": "message added",
-  "event-appended": "message added",
+  "event-appended": "event added",
   "event-updated": "changed",
   "event-deleted": "deleted",
   "session-created": "opened",
@@ -70,12 +70,29 @@ function renderMessage(role, text = "", calls = []) {
   );
 }
 
+/** Return what a change sets in an event: its type, its whole body, or both. */
+function renderEvent({ type, body }) {
+  const keys = Object.keys(body ?? {});
+  const isText = keys.length === 1 && typeof body.content === "string";
+  const text = isText ? body.content : JSON.stringify(body);
+  return h("span", type && [h("span.chip", userText(type)), " "], body && userText(text));
+}
+
+function describeExpiry(subjects) {
+  const count = subjects.filter((subject) => subject.startsWith("event/")).length;
+  if (!count) return "Session expired";
+  return `${plural(count, "event")} expired${count < subjects.length ? ", with the session" : ""}`;
+}
+
 /** Return the text of an entry; for a change, the differences. */
 export function renderFactText(entry) {
   const set = Object.fromEntries(entry.changes.map((one) => [one.field, one])),
-    text = set.content ?? set["body.content"] ?? set.description;
+    text = set.content ?? set.description;
   const kind = entry.stream.split("/").at(-2).replace("group", "conversation");
   if (entry.what === "erased-fact") return h("span.quiet", "Erased content");
+  if (entry.expired) return h("span.quiet", describeExpiry(Object.keys(entry.expired)));
+  if (entry.what.startsWith("event-") && (entry.fields?.type || entry.fields?.body)) return renderEvent(entry.fields);
+  if (entry.fields?.named) return h("span", h("span.quiet", "session: "), userText(entry.fields.deduplication_key));
   if (entry.took) return h("span.quiet", `${plural(entry.took, "record")} erased (${kind})`);
   if (entry.what === "message-added") return renderMessage(set.role?.after, text?.after, entry.calls);
   if (typeof text?.before === "string" && typeof text.after === "string") return renderDiff(text.before, text.after);

@@ -56,7 +56,7 @@ export async function showLog(kind = "") {
       ["learned", "Memories added"],
       ["changed", "Changed"],
       ["retired", "Retired or restored"],
-      ["said", "Messages"],
+      ["said", "Messages and events"],
       ["deleted", "Deleted"],
       ["access", "Access and policy"],
     ].map(([value, name]) => h("option", { value, selected: value === kind }, name)),
