@@ -1,6 +1,8 @@
-"""Measure what an expired message leaves for ever, and the CPU time of its sweep.
+"""Measure what an expired message or event leaves in the log, and the CPU time of its sweep.
 
-    python -m bench.residue [--conversations 400] [--due 10] [--users 40] [--beside CHECKOUT]
+    python -m bench.residue [--events] [--conversations 400] [--due 10] [--users 40] [--beside CHECKOUT]
+
+With `--events`, sessions take the place of conversations, and the erasures of sessions and spaces count too.
 
 The conversations go on at the same time, and are swept a month later, in a folder. Its records are those of Kafka, so
 they are measured in Kafka's encoding, uncompressed and without the tombstones, which compaction removes. The CPU time
@@ -24,8 +26,9 @@ from unittest import mock
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
 from bench.retention import Bench, make_sweeper, print_figure
-from mnemolog.domain.aggregates.message import AddMessage, Conversation, MessageErased, NewMessage
+from mnemolog.domain.aggregates.message import AddMessage, Conversation, NewMessage
 from mnemolog.domain.aggregates.policy import RetentionChange, SetRetention, Tenant
+from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock, setup
 from mnemolog.server.data_folder import FolderFiles
@@ -33,9 +36,22 @@ from mnemolog.server.data_folder import FolderFiles
 ROUNDS = 3
 
 
+def make_event(session: int, users: int) -> Command:
+    """Return the command that appends an event to the session with this number."""
+    # Imported here, so that messages can still be compared with releases that have no named sessions.
+    from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, EventOwner
+
+    event = AgentEvent(session=f"order {session}", agent="bot", type="scanned", body={"parcel": "ZX81"})
+    return AddEvent(target=EventOwner(user=f"user {session % users}"), parts=(event,))
+
+
 async def fill(bench: Bench, options: argparse.Namespace) -> None:
-    """Set a policy of 30 days, and add the messages to all conversations in turn."""
+    """Set a policy of 30 days, and write to all conversations or sessions in turn."""
     await bench.say(SetRetention(target=Tenant(), parts=(RetentionChange(message_days=30),)))
+    if options.events:
+        await bench.all([make_event(number, options.users) for number in range(options.conversations)] * options.due)
+        return
+
     chats = [
         Conversation(agent="bot", invoker=f"user {number % options.users}", group=f"chat {number}")
         for number in range(options.conversations)
@@ -50,7 +66,7 @@ async def count_erasure_bytes(data: Path) -> int:
     size = offset = 0
     while records := await log.facts(0, offset, 1_000):
         for record in records:
-            if record.value and record.headers.get("ce_type") == MessageErased.TYPE:
+            if record.value and ".erased." in record.headers.get("ce_type", ""):
                 headers = [(name, value.encode()) for name, value in record.headers.items()]
                 size += DefaultRecordBatchBuilder.size_of(record.key.encode(), record.value, headers)
         offset = records[-1].offset + 1
@@ -59,7 +75,7 @@ async def count_erasure_bytes(data: Path) -> int:
 
 
 async def measure(data: Path, options: argparse.Namespace) -> dict[str, float]:
-    """Return the figures for each expired message. Raises RuntimeError unless all have expired."""
+    """Return the figures for each expired message or event. Raises RuntimeError unless all have expired."""
     bench = Bench(data)
     bench.core.start()
     try:
@@ -87,8 +103,9 @@ def measure_in(checkout: Path) -> dict[str, float]:
 def main() -> None:
     """Read the options, and print the medians."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--events", action="store_true", help="measure events in sessions")
     parser.add_argument("--conversations", type=int, default=400)
-    parser.add_argument("--due", type=int, default=10, help="messages in each conversation")
+    parser.add_argument("--due", type=int, default=10, help="messages per conversation, or events per session")
     parser.add_argument("--users", type=int, default=40)
     parser.add_argument("--beside", type=Path, help="a checkout of another release")
     parser.add_argument("--once", action="store_true", help="print one round as JSON")
@@ -105,7 +122,7 @@ def main() -> None:
     for name in rounds[0][0]:
         own, *others = (statistics.median(figures[name] for figures in runs) for runs in zip(*rounds, strict=True))
         comparison = "".join(f", against {other:,.0f}: {own / other:.2f} times" for other in others)
-        print_figure(f"{name}, for each message", f"{own:,.0f}{comparison}")
+        print_figure(f"{name}, for each {'event' if options.events else 'message'}", f"{own:,.0f}{comparison}")
 
 
 if __name__ == "__main__":

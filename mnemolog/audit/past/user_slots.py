@@ -12,12 +12,19 @@ from mnemolog.audit.past.state_at import Moment, PastState
 from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
 from mnemolog.audit.verification.stores import Project
+from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import FactRecord
 
 MAX_FACTS = 50_000
 MAX_MIB = 64
+MAX_ERASED_MIB = 256
+"""Erasures are not part of the answer, but a replay still reads them, so this separate limit bounds the work."""
+_UNCOMPACTED_FACTOR = 4
+"""How far to read past the limits. Until Kafka compacts an erased fact, only a later record shows that it is erased."""
+_ADVICE = "the limit of one call; use `mnemolog audit replay --user USER --json` instead"
 _CACHE_BYTES = 4 << 20
 
 
@@ -25,23 +32,39 @@ class ReplayTooLarge(MnemologError):
     """A user has more data than one response should hold."""
 
 
-class ReplaySize:
-    """Counts a user's own facts, so that a replay stops as soon as it passes a limit."""
+def check_size(fact_count: int, byte_count: int = 0) -> None:
+    """Raise ReplayTooLarge if a user's stored facts exceed a limit."""
+    if fact_count > MAX_FACTS or byte_count > MAX_MIB << 20:
+        message = f"this user has more than {MAX_FACTS:,} facts or {MAX_MIB} MiB in the log, {_ADVICE}"
+        raise ReplayTooLarge(message)
+
+
+class _ReplaySize:
+    """Measures a user's stored facts, and separately the erasures and the facts that they have erased."""
 
     def __init__(self) -> None:
-        self._facts = 0
-        self._bytes = 0
+        self._sizes: dict[tuple[str, int], int] = {}  # by stream and version
+        self._stored_bytes = 0
+        self._erased_bytes = 0
 
-    def add(self, byte_count: int = 0) -> None:
-        """Count a fact. Raises ReplayTooLarge."""
-        self._facts += 1
-        self._bytes += byte_count
-        if self._facts > MAX_FACTS or self._bytes > MAX_MIB << 20:
-            message = (
-                f"this user has more than {MAX_FACTS:,} facts or {MAX_MIB} MiB in the log, the limit of one call; "
-                "use `mnemolog audit replay --user USER --json` instead"
-            )
+    def add(self, fact: Fact, byte_count: int) -> None:
+        """Count a fact. Raises ReplayTooLarge if reading on would take too long."""
+        if not isinstance(fact.payload, Erased):
+            self._sizes[fact.stream, fact.version] = byte_count
+            self._stored_bytes += byte_count
+            check_size(len(self._sizes) // _UNCOMPACTED_FACTOR, self._stored_bytes // _UNCOMPACTED_FACTOR)
+            return
+
+        freed_bytes = sum(self._sizes.pop((fact.stream, erased.version), 0) for erased in fact.payload.took)
+        self._stored_bytes -= freed_bytes
+        self._erased_bytes += freed_bytes + byte_count
+        if self._erased_bytes > MAX_ERASED_MIB << 20:
+            message = f"this user's erasures take up more than {MAX_ERASED_MIB} MiB in the log, {_ADVICE}"
             raise ReplayTooLarge(message)
+
+    def check(self) -> None:
+        """Raise ReplayTooLarge if the facts that are not erased exceed a limit."""
+        check_size(len(self._sizes), self._stored_bytes)
 
 
 async def replay_slots(
@@ -56,7 +79,9 @@ async def replay_slots(
     log = FilteredReader(_CachingReader(log), is_in_slots)
     own_partitions = sorted({partition_of(slot, partitions) for slot in slots})
 
-    await user.find_streams(log, own_partitions, on_own_fact=ReplaySize().add)
+    size = _ReplaySize()
+    await user.find_streams(log, own_partitions, on_own_fact=size.add)
+    size.check()
     await user.find_parents_and_orphans(log, own_partitions)
     return await replay_user(log, partitions, user, moment, project)
 

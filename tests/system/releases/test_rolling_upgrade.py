@@ -250,6 +250,13 @@ def start_release(stack, commit, old):
     return before
 
 
+def replace_worker(stack, role, old_workers):
+    successor = stack.start("worker", role).wait_ready()
+    if role in old_workers:
+        old_workers[role].stop()
+    return successor
+
+
 def assert_nothing_is_replayed(stack, router):
     """What the old router has forwarded is not sent again, although the offsets are lost."""
     cluster = stack.cluster
@@ -307,10 +314,8 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         stack.run("topics", "create")
         assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
         after = {"projector": stack.start("worker", "projector").wait_ready()}
-        for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router", "retention"):
-            after[role] = stack.start("worker", role).wait_ready()
-            if role in before:
-                before[role].stop()
+        for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router"):
+            after[role] = replace_worker(stack, role, before)
             let_client_work()
         if commit in WITH_QDRANT:  # The old projector and gateway meet the inbox's positions in the log.
             until(lambda: asyncio.run(has_positions(cluster)), pause=1, timeout=180)
@@ -318,6 +323,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
             assert "passed over" not in before["projector"].log.read_text()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port
         before["gateway"].stop()
+        replace_worker(stack, "retention", before)
         check_published_turn(cluster, url)
         let_client_work()
         before["projector"].stop()
