@@ -6,14 +6,15 @@ import re
 from pathlib import Path
 
 _LIST = """\
-- From a context of about 1,000 tokens, a model answers {right:.1%} of held-out LoCoMo questions rightly, and
-  {peer_right:.0%} from LanceDB's hybrid search. That is model-labelled, by a
-  [lenient judge](docs/reference/measurements.md#answers), so compare it with no other published figure.
-- On Kafka and two slow cores, at ten turns a second, a published turn is readable after a median of {kafka_ms:.0f} ms.
-- On a folder, a whole turn with its recall takes {turn_ms:.0f} ms among 10,000 messages.
-- [Peers win](docs/reference/measurements.md#compared-with-other-stores) at simpler jobs. chromadb mostly
-  searches faster, in less memory and disk. LanceDB takes short turns faster, and quix-streams numbers
-  messages with less CPU time."""
+- Given about 1,000 tokens recalled by mnemolog, a model answered {right:.0%} of held-out LoCoMo questions correctly,
+  compared with {peer_right:.0%} using LanceDB's hybrid search (one run, release 0.6.0). The results are model-labelled
+  by a [lenient judge](docs/reference/measurements.md#answers), so don't compare them with other published scores.
+- On Kafka, a published turn is readable after a median of {kafka_ms:.0f} ms, at ten turns per second on two slow
+  cores (0.9.0).
+- In embedded mode with 10,000 messages, recalling and storing a turn takes {turn_ms:.0f} ms (0.8.0).
+- [Simpler stores](docs/reference/measurements.md#compared-with-other-stores) can be faster. chromadb usually
+  searches faster and needs less memory and disk, and LanceDB handles short turns faster.
+  [quix-streams](docs/reference/measurements.md#the-pipeline) uses less CPU time to sequence messages."""
 
 
 def render_list(docs: Path) -> str:
