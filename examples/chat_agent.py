@@ -19,7 +19,7 @@ import urllib.request
 from collections.abc import Iterable
 from contextlib import suppress
 
-from mnemolog.producers import Accepted, Publisher
+from mnemolog.producers import Accepted, MemoryEvent, Publisher, TurnEvent
 
 AGENT = "chat-agent"
 
@@ -35,26 +35,21 @@ class Chat:
 
     def turn(self, said: str) -> str:
         """Answer one turn: publish what was said, search memory, keep what is new, publish the answer."""
-        self._say("USER", said)
+        self._say("user", said)
         if said.endswith("?"):
             found = self._search(said)
             answer = f"I remember: {found}" if found else "I do not know that yet."
         else:
-            receipt = self._publisher.add_memory(agent=AGENT, invoker=self._person, content=said)
+            receipt = self._publisher.publish(MemoryEvent(agent=AGENT, user=self._person, text=said))
             outcome = self._publisher.outcome(receipt)
             self._position = receipt.position(outcome)
             answer = "I will remember that." if isinstance(outcome.result, Accepted) else outcome.result.detail
-        self._say("ASSISTANT", answer)
+        self._say("assistant", answer)
         return answer
 
     def _say(self, role: str, content: str) -> None:
-        self._publisher.add_message(
-            agent=AGENT,
-            invoker=self._person,
-            group=self._group,
-            role="USER" if role == "USER" else "ASSISTANT",
-            content=content,
-        )
+        messages = [{"role": role, "content": content}]
+        self._publisher.publish(TurnEvent(agent=AGENT, user=self._person, conversation=self._group, messages=messages))
 
     def _search(self, query: str) -> str:
         """Return the memory that answers best, empty if none does."""

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 _ROOT = Path(__file__).parents[2]
+SUPPORT_AGENT = _ROOT / "examples" / "support_agent"
 
 
 def run_example(name: str, *arguments: str, said: str = "") -> str:
@@ -26,9 +27,9 @@ def read_programs(page, language="python"):
 
 
 def read_web_application():
-    """Return the guide's `app.py`, and the function that it needs in place of one for Anthropic's API."""
-    *parts, for_anthropic = read_programs("guide/web-application.md")
-    return "\n\n".join(parts), for_anthropic
+    """Return the example `app.py`, and the guide's version of `ask_model` for Anthropic's API."""
+    _excerpt, for_anthropic = read_programs("guide/web-application.md")
+    return (SUPPORT_AGENT / "app.py").read_text("utf-8"), for_anthropic
 
 
 def find_block(page, text, language="sh"):
