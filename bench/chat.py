@@ -1,6 +1,8 @@
 """What the chat route adds to a model's answer: `python -m bench.chat`.
 
 A scripted model on loopback streams its events at once, so all time beyond a direct call is the route's.
+
+Each question comes from a new user with ten earlier turns. CPU time covers all server threads, and needs Linux.
 """
 
 from __future__ import annotations

@@ -3,7 +3,11 @@
     python -m bench.hook_contexts TRANSCRIPTS [--contexts FILE]
 
 TRANSCRIPTS is a folder with one developer's transcripts of one project. The older half of the conversations is the
-history, and the others are replayed through the hooks' code. `bench/README.md` has the method.
+history, and the others are replayed through the hooks' code.
+
+Ten model-written facts and two rules are planted in the history. A steering prompt is a follow-up of up to four words
+without a question mark. The hooks were tuned on these facts, and on one developer's public transcripts from the branch
+entire/checkpoints/v1 of github.com/entireio/cli.
 """
 
 from __future__ import annotations

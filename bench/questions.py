@@ -2,7 +2,19 @@
 
     python -m bench.questions FOLDER [--tuning] [--show]
 
-`bench/README.md` names the files of the folder. No model is needed. `--show` prints the texts behind each figure.
+No model is needed. `--show` prints the texts behind each figure.
+
+FOLDER contains:
+
+- `data_full.json`: CLINC150 (Larson et al.).
+- `sgd/test/` and `sgd/dev/`: Schema-Guided Dialogue (Rastogi et al.).
+- `realtalk/`: the `data` folder of REALTALK (Lee et al.).
+- `bsd/`: github.com/tsuruoka-lab/BSD (Rikters et al.).
+- `ChatbotData.csv`: github.com/songys/Chatbot_data.
+- `Specs/LANGUAGE/DateParser.json`: github.com/microsoft/Recognizers-Text.
+- `wordings_checking.txt` and `wordings_tuning.txt`: your own requests for an overview, one per line.
+
+The rules were tuned on the part that `--tuning` selects, but the other part also led to a few changes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""How long a turn waits on Kafka if Redis is a millisecond away from the gateway, beside an earlier release."""
+"""How long a turn waits on Kafka if Redis is a millisecond away from the gateway, beside an earlier release.
+
+    python -m bench.redis_delay locomo10.json --release COMMIT
+
+A relay delays the gateway's requests to Redis, and counts the sequential reads. Overlapping reads count once.
+"""
 
 from __future__ import annotations
 

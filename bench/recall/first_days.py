@@ -1,4 +1,9 @@
-"""Measure whether the first turn of a new chat has what a user of a few days would expect."""
+"""Measure whether the first turn of a new chat has what a user of a few days would expect.
+
+    python -m bench.recall.first_days PrefEval/benchmark_dataset
+
+`first_days.jsonl` is model-written and model-labelled, and was used for tuning.
+"""
 
 from __future__ import annotations
 

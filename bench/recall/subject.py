@@ -1,4 +1,10 @@
-"""Measure what is recalled for a person who talks about one subject only."""
+"""Measure what is recalled for a person who talks about one subject only.
+
+    python -m bench.recall.subject Memora/data/quarterly tau-bench/historical_trajectories
+
+The histories come from github.com/geniesinc/Memora and github.com/sierra-research/tau-bench. The questions are
+model-written, and were used for tuning.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """What an agent's prompts keep of real tool calls: `python -m bench.steps gpt-4o-airline.json SESSIONS`.
 
 Each trace is replayed through `begin_turn`, `finish` and `add_result`, and each turn is retried before each step.
+
+The airline traces are in `historical_trajectories` of github.com/sierra-research/tau-bench. SESSIONS is a folder of
+Claude Code transcripts, such as those in the branch entire/checkpoints/v1 of github.com/entireio/cli. The limits for
+tool calls were tuned on both sources.
 """
 
 from __future__ import annotations
