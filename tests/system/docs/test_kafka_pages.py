@@ -189,7 +189,9 @@ def test_the_pipeline_is_queried_with_python_and_curl(site, terminal):
     *_, responses = map(terminal.run, Page("pipeline/query.md").take_all(move_to_kafka(site)))
     terminal.variables["memory"].close()
 
-    events, messages, home, memory_hits, message_hits, context = json.loads(f"[{responses.replace('}{', '},{')}]")
+    bodies = json.loads(f"[{responses.replace('}{', '},{')}]")
+    events, across_sessions, messages, home, memory_hits, message_hits, context = bodies
+    assert across_sessions == events
     assert [(event["sequence"], event["type"]) for event in events["items"]] == [(1, "sent")]
     assert home["text"] == memory_hits["items"][0]["text"] == "Lives in Oslo."
     assert messages["items"][0]["text"] == message_hits["items"][0]["text"] == "My parcel is late."
