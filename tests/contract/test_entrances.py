@@ -132,6 +132,40 @@ def test_binary_mode_is_the_same_event(entrance, user, charset):
     check_same_events(entrance, user, messages)
 
 
+def test_a_batch_is_atomic_and_session_id_guards_it(entrance, user):
+    def encode(kind, **data):
+        data |= {"user": user, "session": "shop"}
+        return encode_structured(make_events(entrance.site, uuid4().hex)[0] | {"type": kind, "data": data})
+
+    session = entrance.site.memory.session("shop", user=user)
+    old = session.add("old").session_id
+    session.delete()
+    new = session.add("opened").session_id
+
+    two = [{"type": "paid", "agent": "bank"}, {"type": "packed"}]
+    accepted = encode("events.add-many.v1", events=two, agent="shop", expected=1, session_id=new)
+    rejected = [
+        encode("events.add-many.v1", events=two, expected=1),
+        encode("events.add-many.v1", events=two, session_id=old),
+        encode("events.add.v1", type="late", session_id=old),
+    ]
+    entrance.send([accepted, accepted, *rejected])
+    assert "events.2.type" in entrance.send([encode("events.add-many.v1", events=[*two, {}])])
+    assert [(event.type, event.agent) for event in session.events(after=0)] == [("paid", "bank"), ("packed", "shop")]
+
+
+def test_the_async_client_publishes_and_queries_a_batch(server, user):
+    async def publish_and_query():
+        async with AsyncMemory(server.url, token="any") as memory, memory.publisher() as publisher:
+            (first,) = await memory.session("shop", user=user).add_many([{"type": "opened"}])
+            for session_id in (first.session_id, str(uuid4())):
+                event = SessionEvent(user=user, session="shop", type="paid", session_id=session_id)
+                await publisher.outcome(await publisher.publish([event, event]))
+            return await memory.for_user(user).events(type="paid", since=first.updated)
+
+    assert [event.sequence for event in asyncio.run(publish_and_query())] == [1, 2]
+
+
 def run_sdk(sdk, events, *arguments):
     folder = os.environ["TEST_CLOUDEVENTS"]
     variables = {"PATH": os.environ["PATH"], "NODE_PATH": f"{folder}/node_modules", "PYTHONPATH": f"{folder}/python"}

@@ -209,12 +209,13 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
         made = stranger.v1.post(path, {**body, "content": "mine"}).json()
         assert [item["id"] for item in stranger.v1.get(path).json()["value"]] == [made["id"]]
         routes.remove(("POST", path))
-    assert [stranger.v1.get(path).json()["items"] for path in ("/sessions?user=i", "/events?user=i&session=g")] == [
-        [],
-        [],
-    ]
+    assert stranger.v1.get("/sessions?user=i").json()["items"] == []
+    for query in ("", "user=i", "type=found", "agent=assistant", "user=i&session=g"):
+        assert stranger.v1.get(f"/events?{query}").json()["items"] == [], query
     assert stranger.v1.post("/events", {"user": "i", "session": "g", "type": "mine"}).json()["sequence"] == 0
-    routes -= {("GET", "/sessions"), ("GET", "/events"), ("POST", "/events")}
+    batch = {"user": "i", "session": "g", "events": [{"type": "mine"}]}
+    assert stranger.v1.post("/events/batch", batch).json()["items"][0]["sequence"] == 1
+    routes -= {("GET", "/sessions"), ("GET", "/events"), ("POST", "/events"), ("POST", "/events/batch")}
     tool = {"name": "list_memories", "arguments": {}}
     spoken = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool}
     listed = stranger.v1.post("/mcp?user=i&agent=a", spoken).json()["result"]["structuredContent"]

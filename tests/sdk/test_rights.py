@@ -102,11 +102,13 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
                 own = "{name}" in path  # everybody may use any name for a conversation of his own
                 assert own or answer.status_code in {403, 404}, (method, path)
                 assert "oak" not in answer.text
-        for path in ("/memories", "/sessions", "/conversations/none/messages"):
+        for path in ("/memories", "/sessions", "/events", "/conversations/none/messages"):
             answer = bob.get(f"{path}?user=ann")
             assert answer.status_code in {403, 404} or answer.json()["items"] == []
         search = {"agentID": "a", "invokerID": "ann", "query": "The treasure", "threshold": 0.0}
         for who, count in ((ann, 1), (bob, 0), (program, 1)):
+            for query in ("", "type=found", "agent=assistant"):
+                assert len(who.get(f"/events?{query}").json()["items"]) == count, query
             for query in ("", "&$filter=invokerID eq 'ann'", "&$filter=agentID eq 'a'"):
                 for kind in ("memories", "messages"):
                     assert who.get(f"/v1/{kind}?$count=true{query}").json()["@odata.count"] == count

@@ -95,6 +95,11 @@ def _read_events(story):
     return [story.me.session(session.name).events() for session in story.me.sessions()]
 
 
+def _query_events_by_type(story):
+    """Read the index of the whole tenant, which other stories share."""
+    return [event for event in story.memory.events(type="noted") if event.user == story.user]
+
+
 def _read_evidence(story):
     """Return the shared memories that the user's answers were given. The export has only their ids."""
     answers = [record for record in story.export_records() if record.get("given")]
@@ -102,6 +107,7 @@ def _read_evidence(story):
     return [str(thing.fact) for thing in story.things if thing.is_shared and thing.fact in words]
 
 
+_RECORDING = ("recorded", "recorded in batch")
 READERS = {
     "small talk": Reader(View.PINS, lambda story: _recall(story, "Hello!", statements=False)),
     "list": Reader(View.LIST, lambda story: story.me.list()),
@@ -122,7 +128,9 @@ READERS = {
     "session": Reader(View.PROMPT, _read_session, after=["paid in session"]),
     "thread": Reader(View.PROMPT, lambda story: adapters.run_langchain(story, "Hello!"), after=["paid in langchain"]),
     "messages": Reader(View.MESSAGES, _search_messages),
-    "events": Reader(View.EVENTS, _read_events, after=["recorded"]),
+    "events": Reader(View.EVENTS, _read_events, after=_RECORDING),
+    "events by user": Reader(View.EVENTS, lambda story: story.me.events(), after=_RECORDING, agrees_with="events"),
+    "events by type": Reader(View.EVENTS, _query_events_by_type, after=_RECORDING, agrees_with="events"),
     "export": Reader(View.STORE, Story.export_records),
     "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
 }

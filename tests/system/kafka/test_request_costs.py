@@ -51,6 +51,8 @@ def list_all_reads(ids, erasures):
         ("POST", "/v1/admin/retentionConfig/preview", {"messageDays": 30}),
         ("GET", "/sessions?user=cem", None),
         ("GET", "/events?user=cem&session=order", None),
+        ("GET", "/events?user=cem&type=paid", None),
+        ("GET", "/events?type=refunded", None),
         ("GET", "/audit/replay?user=cem", None),  # Ann's would read her space's slot, which has everybody's sessions.
     ]
 

@@ -26,7 +26,7 @@ def delete_session(story, thing):
 def _need_event(story, thing):
     need(thing.role == "event")
     session = story.me.session(thing.topic)
-    return session, need(session.events())[0]
+    return session, need(session.events(type="noted"))[0]
 
 
 def _expect_erased(story, thing):

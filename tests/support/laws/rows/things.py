@@ -259,12 +259,21 @@ def _pay(to: str):
 
 def recorded(story):
     """Add an agent's own event."""
+    _record(story, lambda session, event, key: session.add(**event, idempotency_key=key))
+
+
+def recorded_in_batch(story):
+    """Add an event atomically with a second one, which contains none of the story's words."""
+    _record(story, lambda session, event, key: session.add_many([event, {"type": "done"}], idempotency_key=key))
+
+
+def _record(story, append):
     thing = story.add_thing("event")
 
     def request():
         with suppress(NotFound):  # The retry of an erased event says so.
             session = story.me.session(thing.topic, agent=story.agent)
-            session.add("noted", {"text": thing.text}, idempotency_key=f"{story.user} {thing.label}")
+            append(session, {"type": "noted", "body": {"text": thing.text}}, f"{story.user} {thing.label}")
 
     story.create(thing, request)
     story.expect.has(thing.fact, View.EVENTS | View.STORE)

@@ -199,3 +199,15 @@ def test_a_retried_batch_returns_the_events_that_still_exist() -> None:
     events.update(kept)
     server.world.rows.clear()
     assert server.api("POST", path + "events/batch/", json={"events": [EVENT] * 3}).status_code == 404
+
+
+@pytest.mark.parametrize("parameter", ["limit", "lastN"])
+def test_an_oversized_page_is_refused_because_the_sdk_would_miss_events(parameter, monkeypatch) -> None:
+    monkeypatch.setattr("mnemolog.service.paging.PAGE_BYTES", 25_000)
+    server = Server()
+    path = session_of(server) + "events/"
+    for status in (200, 200, 422):
+        server.api("POST", path, json=EVENT | {"body": {"content": "A" * 10_000}})
+        response = server.api("GET", path, params={parameter: 10})
+        assert response.status_code == status
+    assert "`limit` and `offset`" in response.text

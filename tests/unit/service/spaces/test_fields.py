@@ -1,4 +1,4 @@
-"""Each field of an event comes back, whichever way it has taken. A new field fails here until it has a sample."""
+"""Every field of an event survives each way of storing it. A new field fails here until it has a sample."""
 
 from datetime import UTC, datetime
 
@@ -21,7 +21,7 @@ def read_fields(events):
 
 @pytest.mark.parametrize("model", [SessionEvent, NewSessionEvent, AgentEvent])
 def test_each_field_has_a_sample(model):
-    assert model.model_fields.keys() - {"user", "expected"} == FIELDS.keys()
+    assert model.model_fields.keys() - {"user", "expected", "session_id"} == FIELDS.keys()
 
 
 def test_each_field_survives_publishing_an_update_an_import_and_a_replay():
@@ -35,6 +35,9 @@ def test_each_field_survives_publishing_an_update_an_import_and_a_replay():
         order.update(0, type=SAMPLES["type"])
         memory.import_person(memory.export(user="updated"), user="imported")
 
-        for user in ("published", "updated", "imported"):
+        memory.session("order-7", user="batched", agent="shop").add_many([SAMPLES])
+
+        for user in ("published", "batched", "updated", "imported"):
             assert read_fields(memory.session("order-7", user=user).events()) == FIELDS, user
             assert read_fields(memory.replay(user=user).events) == FIELDS, user
+            assert read_fields(memory.events(user=user)) == FIELDS, user

@@ -1,0 +1,119 @@
+"""Queries across sessions, and the summaries in the list of sessions."""
+
+import random
+from itertools import product
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client import Invalid, NotAllowed
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.spaces import event_pages
+from tests.support.files import read_files
+
+pytestmark = pytest.mark.unit
+
+
+def test_every_combination_of_filters_matches_a_plain_list(memory, monkeypatch):
+    monkeypatch.setattr(event_pages, "ROWS_AT_ONCE", 4)
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 7)
+    choose = random.Random(1).choice
+    events = []
+    for day in range(24, 0, -1):  # Backfilled times must change neither the order nor the period.
+        session = memory.session(choose("ab"), user=choose(["ann", "anna"]), agent=choose(["shop", "bank"]))
+        events.append(session.add(choose(["paid", "paid late"]), created=f"2020-01-{day:02}"))
+    period = {"since": events[3].updated, "until": events[20].updated}
+    for index, kind in ((7, "paid"), (8, "paid"), (9, "paid late"), (10, "paid late")):
+        event = events[index]
+        events[index] = memory.session(event.session, user=event.user).update(event.sequence, type=kind)
+
+    for kind, user, agent in product([None, "paid"], [None, "ann"], [None, "shop"]):
+        filters = {name: value for name, value in {"type": kind, "user": user, "agent": agent}.items() if value}
+        expected = [event for event in events[3:21] if all(getattr(event, name) == filters[name] for name in filters)]
+        assert memory.events(**filters, **period) == expected, filters
+        assert memory.events(**filters, **period, order="newest") == expected[::-1], filters
+
+
+def test_a_cursor_continues_after_its_event_is_erased(memory, user, order):
+    events = order.add_many([{"type": user}] * 3)
+    first = memory.events(type=user, limit=2)
+    order.delete_event(1)
+
+    rest = memory.events(type=user, limit=2, after=first.next)
+    assert [*first, *rest] == events
+    assert rest.next is None
+
+
+def test_a_long_scan_returns_an_empty_page_with_a_cursor(memory, user, order, monkeypatch):
+    monkeypatch.setattr(event_pages, "_MAX_SCANNED", 2)
+    *_, rare = order.add_many({"type": kind} for kind in "aab")
+
+    page = memory.events(user=user, type="b", limit=5)
+    assert page == []
+    assert memory.events(user=user, type="b", limit=5, after=page.next) == [rare]
+
+
+def test_a_date_covers_its_whole_day(memory, user, order):
+    event = order.add("paid")
+    assert memory.events(user=user, since=event.updated.date(), until=event.updated.date()) == [event]
+    assert memory.events(user=user, since="0001-01-01", until="9999-12-31") == [event]
+
+
+@pytest.mark.parametrize("arguments", [{"after": "3"}, {"since": "Tuesday"}, {"user": ""}, {"type": ""}, {"limit": 0}])
+def test_a_bad_filter_is_named(memory, arguments):
+    with pytest.raises(Invalid, match=next(iter(arguments))):
+        memory.events(**arguments)
+
+
+@pytest.mark.parametrize("arguments", [{"last": 1}, {"session_id": "x"}, {"session": "a", "agent": "shop"}])
+def test_a_filter_that_does_not_apply_is_refused(call, arguments):
+    with pytest.raises(ServiceError):
+        call("events.page", user="ann", **arguments)
+
+
+def test_guarantee_8_for_user_finds_only_that_users_events(memory, user, order):
+    own = order.add(user)
+    memory.session("order-7", user="other", agent="shop").add(user)
+
+    view = memory.for_user(user)
+    assert view.events() == view.events(type=user) == view.events(agent="shop") == [own]
+    with pytest.raises(NotAllowed):
+        view.events(user="other")
+
+
+def test_soft_deleted_events_sessions_and_spaces_are_skipped(memory, user, order):
+    _, second = order.add_many([{"type": user}] * 2)
+    (session,) = memory.sessions(user=user)
+    other = memory.session("other", user=user).add(user)
+
+    space = {"user": user, "space_id": session.space}
+    with memory.publisher() as publisher:
+        publisher.outcome(publisher.delete_event(**space, session_id=session.id, sequence=0))
+        assert memory.events(type=user) == [second, other]
+        publisher.outcome(publisher.delete_session(**space, session_id=session.id))
+        assert memory.events(type=user) == [other]
+        publisher.outcome(publisher.delete_space(**space))
+        assert memory.events(type=user) == []
+
+
+def test_a_summary_counts_the_remaining_events(memory, user, order):
+    first, last = order.add_many([{"type": "placed", "created": "2020-01-01"}, {"type": "paid"}])
+    order.update(1, type="refunded")
+
+    for count, time in ((2, last.created), (1, first.created), (0, None)):
+        order.delete_event(count)
+        (summary,) = memory.sessions(user=user)
+        assert (summary.events, summary.last_event) == (count, time)
+
+
+def test_guarantee_7_no_index_name_keeps_an_erased_user_or_type(tmp_path):
+    with Memory(tmp_path, model="hashing") as memory:
+        memory.session("visit", user="other").add("public.type")
+        visit = memory.session("visit", user="secret.user")
+        visit.add_many({"type": kind} for kind in ("public.type", "secret.kept", "secret.replaced"))
+        visit.update(2, type="secret.new")
+        memory.forget(user="secret.user")
+
+    stored = b"".join(content for _, content in read_files(tmp_path))
+    assert stored.count(b'"type"]public.type') > 0
+    assert stored.count(b"secret.") == 0

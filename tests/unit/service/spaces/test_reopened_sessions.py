@@ -1,0 +1,77 @@
+"""Readers and writers can detect that a session's sequence ids have restarted."""
+
+import pytest
+
+from mnemolog import Memory, SessionEvent
+from mnemolog.cli.main import main
+from mnemolog.client import Conflict, Invalid
+from mnemolog.domain.values.schema import dump_given
+
+pytestmark = pytest.mark.unit
+WRITES = {
+    "add": lambda session, **guard: session.add("note", **guard),
+    "add_many": lambda session, **guard: session.add_many([{"type": "note"}] * 2, **guard),
+    "update": lambda session, **guard: session.update(0, type="note", **guard),
+    "delete_event": lambda session, **guard: session.delete_event(0, **guard),
+}
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_guarantee_4_a_write_with_session_id_reaches_only_that_session(memory, user, order, write):
+    old = order.add("old")
+    order.delete()
+    with pytest.raises(Conflict, match="session_id"):
+        write(order, session_id=old.session_id)
+    assert memory.sessions(user=user) == []
+
+    new = order.add("new")
+    with pytest.raises(Conflict, match="session_id"):
+        write(order, session_id=old.session_id)
+    assert order.events() == [new]
+
+    write(order, session_id=new.session_id)
+    assert order.events() != [new]
+
+
+def test_guarantee_1_a_reader_notices_a_session_that_expired(tmp_path, monkeypatch, caplog):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path) as memory:
+        account = memory.session("account", user="ida")
+        *_, last = account.add_many([{"type": "paid"}] * 3)
+        memory.set_retention(message_days=0)
+        assert main(["retention", "sweep", "--data", str(tmp_path)]) == 0
+        memory.set_retention(message_days=30)
+        assert account.events(after=2, session_id=last.session_id) == []
+
+        account.add("card.stolen")
+        with pytest.raises(Conflict, match="from the start"):
+            account.events(after=2, session_id=last.session_id)
+
+        caplog.clear()
+        assert account.events(after=2) == account.events(after=2, last=1) == []
+        (warning,) = caplog.messages
+    assert "reopened" in warning
+    assert "lag" in warning
+
+
+def test_a_reader_that_has_caught_up_is_not_warned(order, caplog):
+    assert order.events(after=5) == []
+    order.add_many([{"type": "placed"}, {"type": "paid"}])
+    assert order.events(after=1) == order.events(after=1, type="placed") == []
+    assert caplog.messages == []
+
+
+def test_a_key_from_the_old_session_is_no_retry_in_the_new_one(user, order):
+    order.add("step", idempotency_key=user)
+    order.delete()
+    new = order.add("opened")
+    with pytest.raises(Invalid, match="another request"):
+        order.add("step", idempotency_key=user, session_id=new.session_id)
+
+
+def test_a_command_without_session_id_keeps_its_released_form():
+    command = SessionEvent(user="ida", session="a", type="paid").make_command()
+    assert dump_given(command) == {
+        "target": {"user": "ida", "expected": None},
+        "parts": ({"session": "a", "agent": "assistant", "type": "paid", "body": {}},),
+    }
