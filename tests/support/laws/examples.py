@@ -35,6 +35,7 @@ EXAMPLES = {
     "so does a moved reply": "a=published; b=learned; c=move; d=erase word@b",
     # Passing time
     "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=reuse key after days",
+    "a synced chat outlives the policy": "a=said; b=begin history; c=month passes with policy; d=continue history",
     "an aged message withdraws no reply": "a=said; b=begin reply; c=month passes with policy; d=publish reply",
     "an aged memory withdraws no reply": "a=written; b=begin reply; c=memories expire; d=publish reply",
     "an erasure before a sweep still withdraws it": (

@@ -56,6 +56,7 @@ SETTINGS = {
     "undone meanwhile": "d=undo chat@a; {}; f=reverse undo",
     "key reused": "d=forget neighbour; {}; f=reuse key after days",
     "answered late": "d=begin reply; {}; f=month passes with policy; g=publish reply",
+    "synced for months": "d=begin history; {}; f=month passes with policy; g=continue history",
 }
 """What surrounds the operation. A new setting finds more than further seeds do."""
 

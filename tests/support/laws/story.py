@@ -60,6 +60,9 @@ class Story:
         """The context of a reply that is not published yet."""
         self.expired_ids: set[str] = set()
         """Those of its sources that have aged out."""
+        self.history = []
+        """A synced history that the program will continue later."""
+        self.has_history_expired = False
 
         # The engine keeps these up to date.
         self.label = ""
@@ -97,6 +100,9 @@ class Story:
     def list_missing_sources(self) -> set[str]:
         ids = {item.id for item in self.given}
         return ids and ids - {record["id"] for record in self.export_records()}
+
+    def is_history_stored(self) -> bool:
+        return bool(self.history and self.chat(self.history[0]["ref"]).messages(withdrawn=False))
 
     def list_things(self, chat: str | None, *, since: str = "") -> list[Thing]:
         return [thing for thing in self.things if chat and thing.chat == chat and thing.label >= since]

@@ -1,4 +1,4 @@
-"""What matters only days or months later: a neighbour's key, and a reply that waits. See `world.py`."""
+"""What matters only days or months later: a neighbour's key, a late reply, a long chat. See `world.py`."""
 
 from mnemolog import TurnEvent
 from tests.support.laws.oracle import View
@@ -14,6 +14,27 @@ def forget_neighbour(story):
     story.publish(TurnEvent(user=neighbour, agent=story.agent, conversation="home", messages=messages), key)
     story.memory.forget(user=neighbour, receipt=True)  # The eraser's last fact must not come days later.
     story.spent_key = key
+
+
+def begin_history(story):
+    name = f"long {story.label}"
+    story.history = [{"role": "user", "text": f"Deliver to Storgata {ord(story.label)}41.", "ref": name}]
+    story.has_history_expired = False
+    story.chat(name).sync(story.history, store=True)
+
+
+def continue_history(story):
+    """Sync an answer that repeats the history's first message. The answer stands even if that message has expired."""
+    (first,) = need(story.history)
+    need(story.has_history_expired or story.is_history_stored())
+    thing = story.add_thing(chat=first["ref"])
+    turn = [
+        {"role": "user", "text": thing.text, "ref": "question"},
+        {"role": "assistant", "text": f"{thing.answer} {first['text']}", "ref": "answer"},
+    ]
+    story.send_twice(lambda: story.chat(thing.chat).sync([first, *turn], store=True))
+    story.expect.has(thing.reply, View.MESSAGES)
+    story.history = []
 
 
 def begin_reply(story):

@@ -66,7 +66,9 @@ def memories_expire(story):
 
 def _sweep(story, **policy):
     missing_before = story.list_missing_sources()
+    had_history = story.is_history_stored()
     yield partial(story.store.sweep, **policy)
+    story.has_history_expired |= had_history and not story.is_history_stored()
     story.expired_ids |= story.list_missing_sources() - missing_before
 
 
@@ -85,6 +87,7 @@ def restore_backup(story):
     """Lose the writes since the backup. What was erased, undone, retired or forgotten since then stays away."""
     yield story.store.restore
     story.given = []  # Its sources may be lost.
+    story.history = []  # A restore does not record which messages have expired.
     if story.backup is None:  # The store has made one just now.
         return
 

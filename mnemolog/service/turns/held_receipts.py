@@ -1,0 +1,95 @@
+"""Read and write the receipts for a history that a program holds.
+
+A *place* is an index in that history. `domain/chat/refs.py` explains refs and receipts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from mnemolog.domain.chat.refs import RECEIPTS, Receipt, list_expirable_ids, make_receipt, parse_receipts
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.projections.owner_paging import gather
+from mnemolog.projections.provenance import ROWS_PER_RECEIPT
+from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.writing import store_receipts
+from mnemolog.service.paging import ROWS_AT_ONCE
+from mnemolog.service.ports import Ports
+
+
+class HeldReceipts:
+    """The receipts for the refs of one history, cached for the duration of a request."""
+
+    def __init__(self, ports: Ports, ctx: Context, chat: Filter, refs: Sequence[str | None]) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._chat = chat
+        self._refs = refs
+        self._receipts: dict[int, list[Receipt]] = {}
+        """The receipts of the places that were looked up, newest first."""
+        self._notes: dict[str, dict[str, list[Receipt]]] = {}
+        """The parsed notes by id, because up to 100 places share one note."""
+
+    def make_digest(self, place: int) -> str:
+        """Return the hash that identifies the ref at a place."""
+        return make_receipt(self._chat.group or "", self._refs[place] or "")
+
+    def has_receipt(self, place: int) -> bool:
+        """Return whether `look_up` has found a receipt for a place."""
+        return bool(self._receipts.get(place))
+
+    def list_expirable_ids(self, place: int) -> list[str]:
+        """Return the ids that must all have expired for the message at a place to count as expired."""
+        return list_expirable_ids(self._receipts.get(place, ()))
+
+    async def find_rows(self, refs: Sequence[str]) -> list[Sequence[MessageRow]]:
+        """For each ref, return the messages with that ref and the notes with its receipts, newest first."""
+        found: list[Sequence[MessageRow]] = []
+        for start in range(0, len(refs), ROWS_AT_ONCE):
+            digests = [make_receipt(self._chat.group or "", ref) for ref in refs[start : start + ROWS_AT_ONCE]]
+            found += await gather(
+                self._ports.provenance.find_by_receipt(self._ctx.tenant, self._chat, digest) for digest in digests
+            )
+        return found
+
+    async def look_up(self, places: Sequence[int]) -> list[MessageRow]:
+        """Load the receipts for these places, and return the stored messages that have their refs."""
+        found = await self.find_rows([self._refs[place] or "" for place in places])
+        for place, rows in zip(places, found, strict=True):
+            digest = self.make_digest(place)
+            notes = [row for row in rows if row["group"] == RECEIPTS]
+            self._receipts[place] = [receipt for note in notes for receipt in self._parse(note).get(digest, ())]
+            if notes and len(rows) == ROWS_PER_RECEIPT:  # An unread receipt may belong to an erased version.
+                self._receipts[place].append(Receipt(digest))
+        return [row for rows in found for row in rows if row["group"] == self._chat.group]
+
+    async def store_missing(self, wanted: Mapping[int, Receipt]) -> None:
+        """Store the receipts that add something to what is already recorded for their places."""
+        # The owner's newest notes usually belong to this conversation, so one read saves most of the look-ups.
+        newest = replace(self._chat, group=RECEIPTS, newest_first=True)
+        recent: dict[str, list[Receipt]] = {}
+        for note in await self._ports.queries.messages(self._ctx.tenant, newest, 0, len(wanted)):
+            for digest, receipts in self._parse(note).items():
+                recent.setdefault(digest, []).extend(receipts)
+
+        places = [place for place, new in wanted.items() if not _is_recorded(new, recent.get(new.digest, ()))]
+        await self.look_up(places)
+        missing = [wanted[place] for place in places if not _is_recorded(wanted[place], self._receipts[place])]
+        await store_receipts(self._ports, self._ctx, self._chat, missing)
+
+    def _parse(self, note: MessageRow) -> dict[str, list[Receipt]]:
+        if note["id"] not in self._notes:
+            self._notes[note["id"]] = parse_receipts(read_metadata(note))
+        return self._notes[note["id"]]
+
+
+def _is_recorded(new: Receipt, stored: Iterable[Receipt]) -> bool:
+    """Return whether a receipt would add nothing to the stored receipts of its ref, which are listed newest first."""
+    for receipt in stored:
+        if receipt.message_id is None or new.message_id is None:
+            return True
+        if receipt.message_id == new.message_id:
+            return receipt == new
+    return False

@@ -1,0 +1,159 @@
+"""A program keeps a chat's history for longer than the retention policy, and later answers repeat the old messages."""
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.domain.chat.refs import RECEIPT_MESSAGES, RECEIPTS, REF, make_receipt
+from mnemolog.domain.chat.speech import NO_WORDS
+from tests.support.clocks import pass_days
+from tests.support.system.reading import unpack_release
+
+pytestmark = pytest.mark.unit
+ADDRESS = {"role": "user", "content": "Please deliver my orders to Storgata 14 in Tromso.", "ref": "address"}
+LOCKER = {"role": "user", "content": "My locker code is 48215, at the harbour gym.", "ref": "locker"}
+ADDRESS_ECHO = "Order 5521 is placed: one kettle, delivered to Storgata 14 in Tromso on Friday."
+LOCKER_ECHO = "Your locker code is 48215, at the harbour gym."
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_DATA", str(tmp_path / "data"))
+    yield tmp_path / "data"
+    assert main(["audit", "verify"]) == 0
+
+
+@pytest.fixture
+def memory(folder):
+    with Memory(folder) as memory:
+        yield memory
+
+
+@pytest.fixture
+def chat(memory):
+    return memory.conversation("chat", user="ida")
+
+
+def expire_messages(memory, monkeypatch):
+    pass_days(monkeypatch, 35)
+    memory.set_retention(message_days=30)
+    assert main(["retention", "sweep"]) == 0
+
+
+def is_withdrawn(chat, history, answer=ADDRESS_ECHO):
+    """Sync the history with one more turn, and return whether the new answer was withdrawn."""
+    count = len(chat.messages())
+    turn = [
+        {"role": "user", "content": "What next?", "ref": f"question {count}", "is_new": True},
+        {"role": "assistant", "content": answer, "ref": f"answer {count}", "is_new": True},
+    ]
+    states = chat.sync([*history, *turn], store=True, is_whole=False)
+    assert {held.state for held in states[:-2]} == {"gone"}
+    stored = chat.messages()[-1]
+    assert stored.text == answer
+    return stored.withdrawn
+
+
+@pytest.mark.parametrize("way", ["sync", "add", "begin_turn", "import"])
+def test_only_an_answer_that_repeats_erased_text_is_withdrawn(memory, chat, monkeypatch, way):
+    history = [ADDRESS, LOCKER]
+    if way == "add":
+        for message in history:
+            chat.add("user", message["content"], metadata={REF: message["ref"]})
+    elif way == "begin_turn":
+        for message in history:
+            chat.begin_turn(message["content"])
+        chat.sync(history)
+    elif way == "import":
+        memory.conversation("chat", user="source").sync(history, store=True)
+        memory.import_person(memory.export(user="source"), user="ida")
+        memory.forget(user="source")
+    else:
+        chat.sync(history, store=True)
+    chat.delete_message(chat.messages()[1].id)
+
+    expire_messages(memory, monkeypatch)
+    assert not is_withdrawn(chat, history)
+    assert is_withdrawn(chat, history, LOCKER_ECHO)
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_every_version_of_an_edited_message_must_have_expired(memory, chat, monkeypatch, is_erased):
+    (first,) = chat.sync([ADDRESS | {"content": "Hello."}], store=True)
+    edit = chat.begin_turn(ADDRESS["content"], edits=first.id, metadata={REF: ADDRESS["ref"]})
+    if is_erased:
+        chat.delete_message(edit.question.id)
+
+    expire_messages(memory, monkeypatch)
+    assert is_withdrawn(chat, [ADDRESS]) == is_erased
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_a_reply_that_was_never_stored_counts_like_its_question(memory, chat, monkeypatch, is_erased):
+    (question,) = chat.sync([LOCKER], store=True)
+    if is_erased:
+        chat.delete_message(question.id)
+
+    expire_messages(memory, monkeypatch)
+    history = [LOCKER, {"role": "assistant", "content": f"Noted. {ADDRESS_ECHO}", "ref": "reply"}]
+    assert is_withdrawn(chat, history) == is_erased
+    assert is_withdrawn(chat, history) == is_erased, "the reply's new receipt changed the result"
+
+
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_an_undo_that_a_sync_has_seen_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed):
+    chat.sync([ADDRESS], store=True)
+    undo = memory.undo(user="ida", conversation="chat").apply()
+    chat.sync([ADDRESS])
+    if is_reversed:
+        memory.undo(user="ida", of=undo.id).apply()
+        chat.sync([ADDRESS])
+
+    expire_messages(memory, monkeypatch)
+    assert is_withdrawn(chat, [ADDRESS]) != is_reversed
+
+
+@pytest.mark.parametrize("messages", ["text", [7], [{"id": 7}], [{"id": "no id"}, {}]])
+def test_a_malformed_receipt_counts_as_an_erasure(memory, chat, messages):
+    metadata = {RECEIPTS: [make_receipt("chat", ADDRESS["ref"])], RECEIPT_MESSAGES: messages}
+    memory.conversation(RECEIPTS, user="ida").add("system", NO_WORDS, metadata=metadata)
+    assert is_withdrawn(chat, [ADDRESS])
+
+
+def test_a_write_by_0_9_0_can_be_retried_and_its_receipt_counts_as_an_erasure(folder, tmp_path, monkeypatch):
+    arguments = {"role": "user", "text": ADDRESS["content"], "metadata": {REF: "address"}, "idempotency_key": "1"}
+    program = f"""from mnemolog import Memory
+with Memory({str(folder)!r}) as memory:
+    print(memory.conversation("chat", user="ida").add(**{arguments}).id)"""
+    release = unpack_release("5c20a730", tmp_path / "release")
+    stored_id = subprocess.check_output([sys.executable, "-c", program], cwd=release, text=True).strip()
+
+    with Memory(folder) as memory:
+        chat = memory.conversation("chat", user="ida")
+        assert chat.add(**arguments).id == stored_id
+        expire_messages(memory, monkeypatch)
+        assert is_withdrawn(chat, [ADDRESS])
+
+
+def test_an_adk_session_outlives_the_policy(folder, memory, monkeypatch):
+    event_class = pytest.importorskip("google.adk.events").Event
+    session = pytest.importorskip("google.adk.sessions").Session(id="chat", app_name="shop", user_id="ida")
+    service_class = pytest.importorskip("mnemolog.integrations.google_adk").MnemologMemoryService
+
+    async def add_turn(question, answer):
+        for author, role, text in [("user", "user", question), ("shop", "model", answer)]:
+            session.events.append(event_class(author=author, content={"role": role, "parts": [{"text": text}]}))
+        service = service_class(folder, as_conversations=True)
+        await service.add_session_to_memory(session)
+        await service.close()
+
+    asyncio.run(add_turn(ADDRESS["content"], "Noted."))
+    expire_messages(memory, monkeypatch)
+    asyncio.run(add_turn("Order a kettle.", ADDRESS_ECHO))
+    messages = memory.conversation("chat", user="ida", agent="shop").messages(withdrawn=False)
+    assert [message.text for message in messages] == ["Order a kettle.", ADDRESS_ECHO]
