@@ -143,3 +143,30 @@ def test_the_log_shows_roles_and_tool_calls(tab, memory):
         "assistant: No.",
     ):
         tab.see(row)
+
+
+def test_a_session_shows_its_name_and_each_event_as_of_the_selected_time(tab, memory):
+    order = memory.session(f"order {MARKUP}", user="ida", agent="shop")
+    first_body = {"parcel": "ZX81", "carrier": {"a.b": MARKUP}, "secret": "sk-1"}
+    new_body = {"parcel": 2**60 + 1, "carrier": {"a.b": MARKUP}}
+    order.add("shipped", first_body)
+    order.add("note", {"content": "Refunded.", "amount": 12})
+    order.add(MARKUP)
+    erased = order.add("private", {"pin": "Quince"})
+    order.delete_event(erased.sequence)
+    order.update(0, type="returned", body=new_body)
+
+    visit(tab, "person/ida")
+    tab.see("3 events")
+    tab.click(f"order {MARKUP}")
+    tab.see("3 events, and 1 erased or expired")
+    assert read_texts(tab, "h1") == [f"order {MARKUP}"]
+    assert read_texts(tab, ".turn .chip") == ["returned", "note", MARKUP]
+    assert [json.loads(text) for text in read_texts(tab, ".data")] == [new_body, {"amount": 12}]
+    assert read_texts(tab, ".bubble") == ["Refunded."]
+    assert "No body." in tab.text()
+
+    tab.click("‹")  # noqa: RUF001 -- the button's label
+    tab.see("sk-1")
+    assert read_texts(tab, ".turn .chip")[0] == "shipped"
+    assert json.loads(read_texts(tab, ".data")[0]) == first_body

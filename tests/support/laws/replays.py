@@ -40,6 +40,7 @@ class Replays:
         snapshots = [snapshot for snapshot in self._snapshots.values() if snapshot.user == story.user]
         faults = set(_compare_with_reads(story, snapshots if is_thorough else snapshots[-2:-1], snapshots[-1]))
         if is_thorough:
+            faults.update(_compare_by_name(story, snapshots[len(snapshots) // 2 - 1]))
             faults.update(_compare_with_command(story, snapshots[len(snapshots) // 2 - 1]))
         return sorted(faults)
 
@@ -75,6 +76,18 @@ def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> 
                 yield f"replays {name} differently"
             if (has_agent or name.startswith("session")) and items.keys() - stored_ids - erased_ids:
                 yield f"does not list what was erased from {name}"
+
+
+def _compare_by_name(story, snapshot: Snapshot) -> Iterator[str]:
+    """Yield a fault if the replay of one session or conversation differs from that part of the user's replay."""
+    whole = _group_items(story.memory.replay(user=snapshot.user, as_of=snapshot.time))
+    label = next(reversed(whole))
+    kind, _, name = label.partition(" ")
+    if name:
+        argument = "session" if kind == "session" else "conversation"
+        part = _group_items(story.memory.replay(user=snapshot.user, as_of=snapshot.time, **{argument: name}))
+        if part != {"memories": [], "retired": [], label: whole[label]}:
+            yield f"replays {label} differently by name"
 
 
 def _compare_with_command(story, snapshot: Snapshot) -> Iterator[str]:

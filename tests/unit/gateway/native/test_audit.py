@@ -110,7 +110,7 @@ def test_guarantee_8_an_auditor_sees_only_their_own_tenant(line: Any) -> None:
     names = [line.memory, line.gone, f"acme/memory/{line.memory}", name_singleton("acme", "access")]
     for name in names:
         assert got(server, "history", stream=name)["entries"] == []
-        assert got(server, "state", stream=name, asOf="2100-01-01") == {"rows": [], "erased": []}
+        assert got(server, "state", stream=name, asOf="2100-01-01") == {"rows": [], "erased": [], "unknown": True}
     assert got(server, "history", command="command-2")["entries"] == []
     owner = got(server, "history", agentID="bot", invokerID="ann")
     assert [entry["stream"] for entry in owner["entries"]] == [f"bolt/memory/{line.other}"]

@@ -131,8 +131,10 @@ function renderTitle(owner, news) {
 }
 
 function renderSpaces(person) {
+  const hasNamedSessions = ({ id }) => person.sessions.some(({ space, name }) => name && space === id);
+  const nameSpace = (space) => space.description ?? (hasNamedSessions(space) ? "Named sessions" : space.id);
   const spaces = person.spaces.map((space) =>
-    renderRow(space.created, userText(space.description ?? space.id), "memory space"),
+    renderRow(space.created, userText(nameSpace(space)), "memory space"),
   );
   return [
     h("p.part", `${plural(spaces.length, "memory space")}, ${plural(person.sessions.length, "session")}`),

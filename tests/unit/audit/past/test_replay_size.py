@@ -1,0 +1,31 @@
+"""Expired events do not count towards a replay's size limit, even before Kafka has compacted them."""
+
+import asyncio
+
+import pytest
+
+from mnemolog.audit.past import user_slots
+from mnemolog.audit.past.state_at import Moment
+from mnemolog.domain.values.streams import own_id
+from tests.support.audit.routes import audits_of
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_event, expire
+
+pytestmark = pytest.mark.unit
+
+
+def test_erasures_have_only_their_own_limit(monkeypatch):
+    pipeline = Pipeline()
+    session = own_id(pipeline.decide(add_event(), "acme").facts[-1].stream)
+    pipeline.say(*[add_event()] * 11)
+    pipeline.say(*(expire("session", session, pipeline.now, sequence=sequence) for sequence in range(10)))
+
+    def replay():
+        return asyncio.run(audits_of(pipeline).replay("acme", "u1", Moment(), ()))
+
+    monkeypatch.setattr(user_slots, "MAX_FACTS", 4)  # the space, the session and two events
+    assert [row.fields["sequence"] for row in replay().rows if row.kind == "event"] == [10, 11]
+
+    monkeypatch.setattr(user_slots, "MAX_ERASED_MIB", 0)
+    with pytest.raises(user_slots.ReplayTooLarge, match="erasures take up"):
+        replay()

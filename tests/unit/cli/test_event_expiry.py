@@ -1,0 +1,83 @@
+"""Events that expire together, as consumers, replays, receipts, holds and restores see them."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.audit import verifier
+from mnemolog.consumers import Erasure, decode_record
+from tests.support.clocks import pass_days
+from tests.support.command_line import facts
+
+pytestmark = pytest.mark.unit
+SIZES = {"long": 130, "short": 3, "held": 2}
+"""The number of due events, by user."""
+
+
+def measure_log(data):
+    return sum(len(record.value) + len(str(record.headers)) for record in facts(data) if record.value)
+
+
+@pytest.fixture
+def swept(run, data, tmp_path, monkeypatch):
+    """Back up a folder and sweep it. Only the user `long` also has an event that is not due."""
+    with Memory(data, model="hashing") as memory:
+        sessions = {user: memory.session("Quince", user=user) for user in SIZES}
+        events = {user: sessions[user].add_many([{"type": "tick"}] * size) for user, size in SIZES.items()}
+        pass_days(monkeypatch, 20)
+        sessions["long"].update(50, body={"note": "An update does not extend the retention."})
+        as_of = sessions["long"].add("young").updated
+    run("people", "hold", "held")
+    run("backup", str(tmp_path / "before.tar"))
+    size = measure_log(data)
+
+    pass_days(monkeypatch, 15)
+    with Memory(data, model="hashing") as memory:
+        memory.set_retention(message_days=30)
+        preview, report = (json.loads(run("retention", "sweep", "--json", *dry).out) for dry in (["--dry-run"], []))
+        memory.set_retention(message_days=None)  # No later sweep may make up for what a restore misses.
+
+    ids = {user: [f"{event.session_id}/{event.sequence}" for event in events[user]] for user in SIZES}
+    session_ids = {user: events[user][0].session_id for user in SIZES}
+    return SimpleNamespace(ids=ids, sessions=session_ids, as_of=as_of, size=size, reports=[preview, report])
+
+
+def test_the_log_shrinks_and_every_reader_learns_of_each_event(run, data, tmp_path, swept):
+    assert measure_log(data) < swept.size / 2
+    for report in swept.reports:
+        assert sum(row["count"] for row in report["records"]) == 133
+        assert sum(row["count"] for row in report["refused"]) == 2
+
+    records = [decode_record(record.key, record.value, record.headers) for record in facts(data)]
+    erasures = [record for record in records if isinstance(record, Erasure) and "/session/" in record.stream]
+    erased_ids = [identifier for erasure in erasures for identifier in erasure.ids]
+    assert sorted(erased_ids) == sorted([*swept.ids["long"], *swept.ids["short"], swept.sessions["short"]])
+    assert "expired: event/0, event/1, event/2" in run("audit", "show", swept.sessions["short"]).out
+
+    with Memory(data, model="hashing") as memory:
+        assert sorted(person.user for person in memory.people()) == ["held", "long"]
+        past = memory.replay(user="long", as_of=swept.as_of)
+        receipt = memory.receipt(swept.sessions["short"])
+        assert memory.session("Quince", user="short").add("tick", expected=0).sequence == 0
+    assert [event.type for event in past.events] == ["young"]
+    assert sorted(item.id for item in past.erased) == sorted(swept.ids["long"])
+    assert "4 facts" in verifier.check_receipt(receipt, receipt["key"], [])
+
+    key = ["--key", str(tmp_path / "audit.key")]
+    run("audit", "sign", *key, "--heads", str(tmp_path / "heads"))
+    assert run("audit", "prove-erasure", swept.sessions["long"], "--event", "7", *key).code == 0
+    assert run("audit", "verify", "--jobs", "1").code == 0
+
+
+@pytest.mark.usefixtures("swept")
+def test_a_restore_brings_no_expired_event_back(run, tmp_path):
+    erasures, restored = tmp_path / "erasures.jsonl", tmp_path / "restored"
+    run("erasures", "list", str(erasures))
+    assert '"event/7"' in erasures.read_text()
+    assert run("restore", str(tmp_path / "before.tar"), "--erasures", str(erasures), where=restored).code == 0
+
+    with Memory(restored, model="hashing") as memory:
+        kept = {user: [event.sequence for event in memory.session("Quince", user=user).events()] for user in SIZES}
+    assert kept == {"long": [130], "short": [], "held": [0, 1]}

@@ -1,0 +1,83 @@
+"""Events in the change feed: whole values, filters and expiry, wherever a follower resumes."""
+
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog.domain.aggregates.session_commands import NamedEventChange
+from mnemolog.domain.ports.changes import ChangeFilter
+from mnemolog.domain.values.streams import own_id
+from tests.support.audit.feeds import backwards, changes, forwards
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_event, delete_event, expire, update_events
+
+pytestmark = pytest.mark.unit
+select = partial(ChangeFilter, "acme")
+
+
+@pytest.fixture
+def order():
+    """Return a session with twelve events of the type `order.shipped`."""
+    pipeline = Pipeline(2)
+    pipeline.say(*[add_event()] * 12)
+    space, session, *_ = (own_id(record.headers["stream"]) for record in [*pipeline.facts(0), *pipeline.facts(1)])
+
+    def update(sequence, **fields):
+        pipeline.say(update_events(space, session, NamedEventChange(named=True, sequence_id=sequence, **fields)))
+
+    return SimpleNamespace(pipeline=pipeline, space=space, session=session, update=update)
+
+
+def follow(order, wanted):
+    """Return the subjects and fields in the feed, and check that a follower gets the same rest from every cursor."""
+    feed = changes(order.pipeline)
+
+    def read(cursor):
+        return [(entry["subject"], entry.get("fields")) for _, entry in forwards(feed, cursor, wanted)]
+
+    entries = read("start")
+    for delivered, (cursor, _) in enumerate(forwards(feed, "start", wanted), start=1):
+        assert read(cursor) == entries[delivered:], f"after the cursor {cursor}"
+    return entries
+
+
+def test_an_update_has_its_whole_new_body_and_is_found_by_unchanged_text(order):
+    bodies = [{"calls": [{"name": "Cancel"}], "token": "sk-1"}, {"calls": [{"name": "Cancel"}], "a.b": {}}]
+    for body in bodies:
+        order.update(0, body=body)
+    assert [fields["body"] for _, fields in follow(order, select(text="cancel"))] == bodies
+
+
+def test_the_type_filter_uses_the_type_at_the_time_of_each_change(order):
+    order.update(0, body={"step": "before"})
+    order.update(0, type="refund")
+    order.update(0, body={"step": "during"})
+    order.update(0, type="void")
+    order.update(0, body={"step": "after"})
+
+    wanted = select(event_type="refund")
+    refunds = [fields for _, fields in follow(order, wanted)]
+    assert [fields.get("type") or fields["body"] for fields in refunds] == ["refund", {"step": "during"}, "void"]
+    assert [entry["fields"] for entry in backwards(changes(order.pipeline), wanted, limit=1)] == refunds[::-1]
+    assert len(follow(order, select(event_type="order.shipped"))) == 12 + 2
+
+
+def test_the_type_filter_includes_a_soft_deletion(order):
+    order.pipeline.say(delete_event(order.space, order.session, 0))
+    deletions = partial(select, frozenset({"event-deleted"}))
+    assert follow(order, deletions(event_type="order.shipped")) == [("event/0", None)]
+    assert follow(order, deletions(event_type="refund")) == []
+
+
+def test_a_follower_gets_each_expired_event_once_whatever_its_filter(order):
+    for sequences in (range(5), range(5, 12)):
+        order.pipeline.say(expire("session", order.session, order.pipeline.now + 1, sequences=list(sequences)))
+
+    nothing = select(text="nothing", writer="nobody", period=range(1), event_type="none")
+    expected = [*(f"event/{sequence}" for sequence in range(12)), order.session]
+    assert [subject for subject, _ in follow(order, nothing)] == expected
+    assert backwards(changes(order.pipeline), select(event_type="order.shipped")) == [], "an erased type was matched"
+
+    last, first = backwards(changes(order.pipeline), select(frozenset({"erased"})))
+    assert [*first["expired"], *last["expired"]] == expected
