@@ -42,6 +42,7 @@ def _read_facts(kafka: str, topic: str) -> Iterator[object]:
         isolation_level="read_committed",
         auto_offset_reset="earliest",
         enable_auto_commit=False,
+        allow_auto_create_topics=False,
         consumer_timeout_ms=TIMEOUT_SECONDS * 1_000,
     )
     with closing(consumer):

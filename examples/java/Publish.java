@@ -58,9 +58,13 @@ public final class Publish implements AutoCloseable {
                 new StringSerializer(), new ByteArraySerializer());
         consumer = new KafkaConsumer<>(
                 Map.of("bootstrap.servers", servers, "isolation.level", "read_committed", "auto.offset.reset", "none",
-                        "enable.auto.commit", "false"),
+                        "enable.auto.commit", "false", "allow.auto.create.topics", "false"),
                 new StringDeserializer(), new ByteArrayDeserializer());
-        partitions = producer.partitionsFor(commands).size();
+        // Ask the consumer: the producer's request would make the broker create a missing topic.
+        partitions = consumer.partitionsFor(commands).size();
+        if (partitions == 0) {
+            throw new IllegalStateException(commands + " does not exist; run `mnemolog topics create`");
+        }
         List<TopicPartition> outcomes = new ArrayList<>();
         for (int p = 0; p < partitions; p++) {
             outcomes.add(new TopicPartition(prefix + "memory.outcomes", p));

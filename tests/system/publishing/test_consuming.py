@@ -4,6 +4,7 @@ import asyncio
 import sqlite3
 import subprocess
 import sys
+import uuid
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from mnemolog import Memory
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.server_process import run_json
+from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_records import headers_of
 from tests.support.examples import fill_in, read_programs, run_example
 from tests.support.partition import Partition
@@ -83,6 +85,17 @@ def test_the_example_is_exact_after_a_kill_and_commits_all_that_it_has_applied(k
     with run_agent(AGENT, tmp_path):
         until(lambda: count_uncommitted(cluster) == 0, pause=1, timeout=180)
     assert read_copy(copy) == {ids[number]: f"text {number}" for number in range(2, 100)}
+
+
+def test_an_agent_that_starts_before_the_topics_exist_waits_for_them(kafka, tmp_path, monkeypatch, capfd):
+    cluster = Cluster(kafka.servers, prefix=f"early{uuid.uuid4().hex[:8]}.")
+    surround(monkeypatch, cluster, "redis://127.0.0.1:1")
+
+    with run_agent(AGENT, tmp_path):
+        until(lambda: "waiting for the topic" in "".join(capfd.readouterr()), pause=0.5, timeout=180)
+        subprocess.run([Path(sys.executable).with_name("mnemolog"), "topics", "create"], check=True)
+        asyncio.run(write_facts(cluster, Partition().run(add_memory("first")).facts))
+        assert list(until(lambda: read_copy(tmp_path / "memories.db")).values()) == ["first"]
 
 
 COUNTING_AGENT = """

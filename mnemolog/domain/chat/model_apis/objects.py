@@ -19,7 +19,7 @@ _LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "invalid_tool_calls", "too
 _JOINED_STREAMS = ("ParsedMessage", "ParsedBetaMessage", "ParsedChatCompletion")
 """What the stream helpers of Anthropic and OpenAI return, even if the stream has broken off."""
 _MAX_DEPTH = 8
-_SDKS_WITH_ALIASES = ("anthropic.", "openai.")
+SDKS_WITH_ALIASES = ("anthropic.", "openai.")
 """Their objects have fields such as `from_`, which a request must have as `from`."""
 
 
@@ -54,7 +54,7 @@ def is_joined_stream(reply: object) -> bool:
 
 
 def _dump_model(model: Any) -> Any:
-    aliases = {"by_alias": True} if type(model).__module__.startswith(_SDKS_WITH_ALIASES) else {}
+    aliases = {"by_alias": True} if type(model).__module__.startswith(SDKS_WITH_ALIASES) else {}
     # SDKs build their objects without validation, so a compatible server's field may have another type.
     fields = model.model_dump(exclude_none=True, warnings=False, **aliases)
     if not isinstance(fields, dict):  # A root model.

@@ -17,7 +17,16 @@ pytestmark = pytest.mark.unit
 def test_former_rules_default_to_off_for_options_that_a_line_lacks(tmp_path: Path) -> None:
     file, held = tmp_path / "former.jsonl", Rules(grace=60, signers=("acme",))
     later_rules = dict.fromkeys(
-        ["unique_ids", "relearning", "late_replies", "verdicts", "owner_keys", "marked_expiry", "outdated_repeats"],
+        [
+            "unique_ids",
+            "relearning",
+            "late_replies",
+            "verdicts",
+            "owner_keys",
+            "marked_expiry",
+            "outdated_repeats",
+            "former_ids",
+        ],
         False,
     )
     older = line_of(held)

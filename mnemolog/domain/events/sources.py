@@ -1,0 +1,41 @@
+"""Decide whether a CloudEvent's `source` is part of its identity over HTTP (ADR 0009)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mnemolog.domain.aggregates.message import AddMessage, AddMessages
+from mnemolog.domain.aggregates.space import CreateSpace
+from mnemolog.domain.values.schema import Command
+
+OWN_SOURCE: Final = "mnemolog-publisher"
+"""The source that our own publishers send. Their keys count for the whole credential, as those of `Memory` do."""
+_MAX_CREDENTIALS = 10_000
+
+
+def ignores_source(command: Command) -> bool:
+    """Tell whether all sources of a credential share one set of ids for this kind of command.
+
+    A reply must find a question that was sent under another source. A space without a deduplication key is routed by
+    its command id, so a retry under a new id would reach a sequencer that has never seen the first attempt.
+    """
+    if isinstance(command, CreateSpace):
+        return command.parts[0].deduplication_key is None
+    return isinstance(command, AddMessage | AddMessages)
+
+
+class SecondSources:
+    """Detects the first time that a credential uses a second source."""
+
+    def __init__(self) -> None:
+        self._first_sources: dict[tuple[str, str], int | None] = {}
+        """By credential, a hash of the first source, which can be long. None once a second source was reported."""
+
+    def record(self, tenant: str, actor: str, source: str) -> bool:
+        """Record a source, and return True if it is the credential's second."""
+        first = self._first_sources.pop((tenant, actor), hash(source))
+        is_second = first not in {None, hash(source)}
+        self._first_sources[tenant, actor] = None if is_second else first
+        if len(self._first_sources) > _MAX_CREDENTIALS:
+            del self._first_sources[next(iter(self._first_sources))]  # the least recently used
+        return is_second

@@ -1,0 +1,93 @@
+"""Over HTTP, an event is identified by its source and id, and a retry that spans the upgrade is not stored again."""
+
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import httpx
+import pytest
+
+from mnemolog import Memory
+from tests.support import served_folder
+from tests.support.served_folder import serve_folder
+from tests.support.system.reading import unpack_release
+
+pytestmark = pytest.mark.system
+HEADERS = {"content-type": "application/cloudevents-batch+json", "prefer": "wait=30"}
+PUBLISH_WITH_0_9_0 = f"""
+import pathlib, sys, httpx, mnemolog
+from served_folder import serve_folder
+
+assert mnemolog.__version__ == "0.9.0"
+with serve_folder(pathlib.Path(sys.argv[1])) as url:
+    print(httpx.post(url + "/commands", content=sys.argv[2], headers={HEADERS}, timeout=60, trust_env=False).text)
+"""
+
+
+def make_event(identifier, kind, source="agent/shop", **data):
+    return {"specversion": "1.0", "id": identifier, "type": kind, "source": source, "data": {"user": "ann", **data}}
+
+
+def make_turn(identifier, role, source="agent/shop", **data):
+    return make_event(
+        identifier, "conversations.add.v1", source, conversation="chat", messages=[{"role": role, "text": "Hi"}], **data
+    )
+
+
+def post(url, *events):
+    response = httpx.post(f"{url}/commands", content=json.dumps(events), headers=HEADERS, timeout=60, trust_env=False)
+    outcomes = [item["outcome"] for item in response.raise_for_status().json()["items"]]
+    return [outcome.get("reason") or ("repeated" if outcome["repeated"] else "stored") for outcome in outcomes]
+
+
+EVENTS = [
+    make_event("1", "memories.add.v1", text="Likes tea."),
+    make_event("2", "memories.add.v1", text="Lives in Oslo.", key="home"),
+    make_event("3", "events.add.v1", session="order", type="approved"),
+]
+
+
+def test_two_sources_may_use_the_same_ids_except_for_turns(tmp_path, caplog):
+    events = [*EVENTS, make_event("4", "events.add-many.v1", session="order", events=[{"type": "paid"}] * 2)]
+    others = [event | {"source": "agent/support"} for event in events]
+    with serve_folder(tmp_path) as url:
+        assert post(url, make_turn("1", "user", "agent/chat")) == ["stored"]
+        assert post(url, *events, *others) == ["stored"] * 8
+        assert post(url, *events, *others) == ["repeated"] * 8
+        assert post(url, make_event("1", "memories.add.v1", text="Likes coffee.")) == ["key-reused"]
+        assert "more than one source" not in caplog.text
+
+        assert post(url, *(make_turn(name, "assistant", name, question="1") for name in "ab")) == ["stored"] * 2
+        assert caplog.text.count("more than one source") == 1
+
+
+def test_a_retry_across_the_upgrade_stores_nothing_before_or_after_an_erasure(tmp_path):
+    folder, release = tmp_path / "data", tmp_path / "release"
+    release.mkdir()
+    source = unpack_release("5c20a730", release)
+    shutil.copy(served_folder.__file__, source)
+
+    space = make_event("5", "space.create-space.v1") | {"data": {"target": {"user": "ann"}, "parts": [{}]}}
+    events = [*EVENTS, make_turn("4", "user"), space]
+    command = [sys.executable, "-c", PUBLISH_WITH_0_9_0, folder, json.dumps(events)]
+    printed = subprocess.check_output(command, cwd=source, env=os.environ | {"PYTHONPATH": str(source)}, text=True)
+    assert printed.count('"accepted"') == 5
+
+    with serve_folder(folder) as url, Memory(url) as memory:
+        assert post(url, *events) == ["repeated"] * 5
+        assert post(url, make_event("1", "memories.add.v1", "agent/support", text="Has a cat.")) == ["stored"]
+
+        memory.forget(user="ann")
+        assert post(url, *events) == ["repeated"] * 5
+        assert memory.count(user="ann") == 0
+        assert not memory.session("order", user="ann").events()
+
+    with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
+        kept = database.execute("SELECT value FROM commands WHERE value IS NOT NULL").fetchall()
+    assert not [value for (value,) in kept if b"Oslo" in value or b"tea" in value or b"approved" in value]
+    subprocess.run([Path(sys.executable).with_name("mnemolog"), "audit", "verify", "--data", folder], check=True)
