@@ -53,6 +53,7 @@ EXAMPLES = {
     # Events
     "an event outlasts a move and months": "a=recorded; b=update event@a; c=move; d=month passes",
     "a moved event expires like a message": "a=recorded; b=move; c=messages expire",
+    "events that expired together stay gone": "a=recorded in batch; b=back up; c=messages expire; d=restore backup",
     "a hold keeps an event": "a=recorded; b=hold; c=delete session@a; d=delete event@a; e=messages expire",
     "a retry brings no event back": "a=recorded; b=delete session@a; c=retry@a",
     "nor does a restore": "a=recorded; b=recorded; c=back up; d=delete event@a; e=restore backup",
