@@ -66,6 +66,7 @@ def test_the_routes_apply_a_filter_or_reject_it(data, events):
         for unsupported in (
             *(f"history?invokerID=ann&{name}=x" for name in ("type", "session", "what", "find")),
             *("changes?session=run", "usage?writer=x", "state?asOf=2100-01-01&writer=x", "replay?user=ann&type=x"),
+            "history?since=2027-01-02&until=2027-01-01",
             *("changes?since=soon", "changes?type=", "state?asOf=2100-01-01&invokerID=ann&session="),
         ):
             assert client.get(unsupported).status_code in {400, 422}, unsupported
