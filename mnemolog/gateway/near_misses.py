@@ -32,6 +32,7 @@ _SELECTORS = (
 )
 """Filter and sort parameters that are common in other list APIs."""
 _AUDIT_SELECTORS = ("stream", "actor", "command", "writer", "type", "session", "what", "find")
+_EVENT_SELECTORS = (*_AUDIT_SELECTORS, "event_type", "name", "body", "from", "to", "start", "end")
 _MODES = ("as_of", "dry_run")
 """Parameters that would change the meaning of any request, not only of a list."""
 _TRIALS = {"dryrun", "preview"}
@@ -118,4 +119,6 @@ def _would_count(
     # Filters matter only on routes that read or delete a whole collection.
     is_selection = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
     selectors = _SELECTORS + (_AUDIT_SELECTORS if "/audit/" in operation.path else ())
+    if operation.path.endswith("/events") and "session" not in query:
+        selectors += _EVENT_SELECTORS
     return guess_name(name, _MODES + selectors if is_selection else _MODES) is not None

@@ -166,6 +166,11 @@ def test_the_async_client_publishes_and_queries_a_batch(server, user):
     assert [event.sequence for event in asyncio.run(publish_and_query())] == [1, 2]
 
 
+@pytest.mark.parametrize("name", ["writer", "eventType", "from", "body"])
+def test_the_event_query_refuses_a_filter_that_it_lacks(server, name):
+    assert f"{name}: there is no such parameter" in server.http.get("/events", params={name: "x"}).text
+
+
 def run_sdk(sdk, events, *arguments):
     folder = os.environ["TEST_CLOUDEVENTS"]
     variables = {"PATH": os.environ["PATH"], "NODE_PATH": f"{folder}/node_modules", "PYTHONPATH": f"{folder}/python"}

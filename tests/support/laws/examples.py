@@ -51,6 +51,8 @@ EXAMPLES = {
     "an erasure reaches a tool's hits": "a=written; b=search with tool@a; c=erase statement@a",
     "an erased call leaves a note": "a=paid; b=erase call@a",
     # Events
+    "a retried batch restores no event": "a=recorded in batch; b=delete event@a; c=retry@a; d=forget user; e=retry@a",
+    "a moved batch expires": "a=recorded in batch; b=move; c=messages expire",
     "an event outlasts a move and months": "a=recorded; b=update event@a; c=move; d=month passes",
     "a moved event expires like a message": "a=recorded; b=move; c=messages expire",
     "events that expired together stay gone": "a=recorded in batch; b=back up; c=messages expire; d=restore backup",
