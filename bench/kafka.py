@@ -37,7 +37,8 @@ from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer.loop import BATCH, SequencerLoop
+from mnemolog.workers.sequencer.batch_limit import BATCH
+from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _TRANSACTIONS = 200

@@ -28,10 +28,10 @@ from redis import Redis
 
 from deploy.stack.kafka import JAVA_OPTIONS, CannotStart, free_port, libraries
 from deploy.stack.story import tell_story
-from mnemolog import Memory, Publisher
+from mnemolog import Memory, Publisher, TurnEvent
 from tests.support.audit.verdicts import assert_audit_passed
 from tests.support.containers import skip_or_fail
-from tests.support.examples import join_lines, matches, run_program
+from tests.support.examples import fill_in, join_lines, matches, run_program
 from tests.support.redis_servers import KVROCKS, RedisServer
 from tests.support.refund_desk import install_typescript_program, serve_refund_desk
 from tests.support.terminal import Page, Terminal
@@ -213,17 +213,34 @@ def test_a_sweep_of_the_pipeline_leaves_a_tombstone_for_each_erased_fact(site, t
 def test_the_story_of_the_publishing_page(site, terminal):
     with Page("guide/published-turns.md") as page:
         terminal.run(page.take("inbox=True", site.address))
-        for block in ("def say", "memory.given", "conversations shop"):
-            terminal.run(page.take(block))
+        terminal.run(page.take("memory.given"))
+        publish_whole_turn(terminal)
         assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]
 
         publish_from_other_clients(site, terminal)
 
-        page.take("agent.mts")  # The next test runs these two.
-        page.take("async function resume")
+        page.take("agent.mts")  # The next test runs this.
 
         terminal.run(page.take("memory.forget"))
         terminal.variables["memory"].close()
+
+
+def publish_whole_turn(terminal):
+    """Publish from Python the turn that the KafkaJS example sends."""
+    call = {"id": "c1", "function": {"name": "track", "arguments": '{"order": 7}'}}
+    messages = [
+        {"role": "user", "content": "Where is my order?"},
+        {"role": "assistant", "content": None, "tool_calls": [call]},
+        {"role": "tool", "tool_call_id": "c1", "content": {"parcel": "ZX81"}},
+        {"role": "assistant", "content": "It has shipped."},
+    ]
+    publisher = terminal.variables["publisher"]
+    receipt = publisher.publish(TurnEvent(user="ann", conversation="shop", messages=messages))
+    publisher.outcome(receipt)
+    terminal.variables["memory"].wait_visible(receipt)
+    assert re.search(
+        "Where is my order.*It has shipped", terminal.type("mnemolog conversations shop --user ann"), re.DOTALL
+    )
 
 
 def publish_from_other_clients(site, terminal):
@@ -245,9 +262,10 @@ def publish_from_other_clients(site, terminal):
 @pytest.mark.skipif(not os.environ.keys() >= {"TEST_KAFKAJS", "TEST_TYPESCRIPT"}, reason="no folders of npm packages")
 def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, terminal, monkeypatch):
     page = Page("guide/published-turns.md", "## Resume after a crash")
-    program = page.take("kafkajs", {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"})
-    command = page.take("node agent.mts")
-    install_typescript_program("agent.mts", program.code)
+    source = (ROOT / "examples/published_agent.mts").read_text()
+    program = fill_in(source, {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"})
+    command = page.take("node published_agent.mts")
+    install_typescript_program("published_agent.mts", program)
 
     with serve_refund_desk() as desk:
         for name, value in desk.variables.items():
@@ -303,7 +321,8 @@ def publish_in_other_ways(site, terminal):
         assert "accepted" in terminal.run(page.take("/commands", {'"ann"': '"al"'}))
 
         Path("events.jsonl").write_text(page.take("Sundays").code)
-        terminal.run(page.take("mnemolog publish", {KAFKA: site.servers}))
+        terminal.run(page.take("publish events.jsonl", {KAFKA: site.servers}))
+        assert "1 accepted" in terminal.run(page.take("--name", {KAFKA: site.servers}))
         until(lambda: site.memory.list(user="dan"))
         assert "Dan rows on Sundays." in terminal.type("mnemolog search rows --user dan")
 
