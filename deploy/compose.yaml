@@ -34,7 +34,7 @@ x-settings: &settings
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
-  image: mnemolog:0.9.0-light
+  image: mnemolog:0.10.0-light
   pull_policy: never  # `secrets` builds it, once
   environment: *settings
   read_only: true
@@ -247,7 +247,7 @@ services:
   demo:
     <<: *mnemolog
     profiles: [demo]
-    image: mnemolog:0.9.0-demo
+    image: mnemolog:0.10.0-demo
     build:
       <<: *build
       target: demo

@@ -32,7 +32,7 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_LATE_REPLIES = (LAST_RELEASE, "3dc87f58", "f97b024b")
+WITH_LATE_REPLIES = (LAST_RELEASE, "dd67c91a", "3dc87f58", "f97b024b")
 WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
 """0.8.0 down to 0.2.0."""
