@@ -23,20 +23,13 @@ _WORK = {
     "open": "Start until the first hit",
 }
 _SPACE = {"open": "Resident memory then", "disk": "Disk"}
-_SERVERS = (
-    ("appends", "Folder: append over HTTP, median ms", "one client, after 20,000 events, p50 ms"),
-    ("appends", "Folder: appends a second, 32 clients", "appends per second, 32 clients"),
-    ("audit", "Folder: facts verified a second, of 120,000", "walked, decided again, views compared per second"),
-)
 
 
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
     """Return the page with new tables between its comments. Each table names its release and machine."""
     peer_parts = [part for part in results if part.startswith("peers-")]
-    server_parts = [part for part, _, _ in _SERVERS]
     tables = {
         "peers": format_peers(results, "cpu") + _describe_runs(results, peer_parts),
-        "servers": _format_servers(results) + _describe_runs(results, server_parts),
         "model": "",
     }
     if "model" in results:
@@ -80,8 +73,3 @@ def format_peers(results: Mapping[str, Any], clock: str) -> str:
 def _format_model(figures: Mapping[str, float]) -> str:
     rows = [[work, *(format_number(figures[f"{work}, {name}"]) for name in PRECISIONS)] for work in CALLS]
     return format_table(["CPU ms", *(f"`{name}`" for name in PRECISIONS)], rows)
-
-
-def _format_servers(results: Mapping[str, Any]) -> str:
-    rows = [[title, format_number(results[part]["figures"][name]), f"`{part}`"] for part, title, name in _SERVERS]
-    return format_table(["What", "Figure", "Part"], rows)

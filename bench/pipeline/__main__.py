@@ -32,6 +32,8 @@ PEER_PACKAGES = ("quixstreams==3.28.1", "redis[hiredis]")
 _PARTS = ("turns", "peer", "vectors", "commands")
 _TURN_RATES = (BACKLOG, 100, 50, 10, 5)  # The high rates come first, as they warm the broker up.
 _PEER_RATES = (BACKLOG, 50, 5)
+_PEER_COMMIT_MS = (10, 1_000)
+"""The first interval gives quix-streams about the same latency as ours. The second favours throughput."""
 _LINE_RATES = (BACKLOG, 20, 5)
 _TIMED_LINES = 5
 """How many lines a second are timed. More polls would slow Qdrant down."""
@@ -58,6 +60,7 @@ class _Benchmark:
                 self._put("**A turn**, CPU ms without Kafka", rate, total - costs["Kafka"])
                 for stage, cost in costs.items():
                     self._put("Kafka, in addition" if stage == "Kafka" else stage, rate, cost)
+                self._put("sequencer and projector together", rate, costs["sequencer"] + costs["projector"])
 
                 cores = format_number(total * (rate or _COMPUTED_RATE) / 1_000)
                 self._rows["cores, with Kafka"][rate] = (
@@ -70,16 +73,22 @@ class _Benchmark:
             self._put("peak MiB, sum of the workers", BACKLOG, sum(map(deployment.read_peak_mib, self._ours.roles)))
 
     def measure_peer(self) -> None:
-        worker = (str(install_peers(PEER_PACKAGES, "kafka-peers")), str(Path(__file__).with_name("peer.py")))
+        program = (str(install_peers(PEER_PACKAGES, "kafka-peers")), str(Path(__file__).with_name("peer.py")))
+        for interval in _PEER_COMMIT_MS:
+            self._measure_peer((*program, str(interval)), f"{interval:,} ms commits")
+
+    def _measure_peer(self, worker: Sequence[str], label: str) -> None:
         with self._deploy(self._ours._replace(roles=("sequencer", "projector"), worker=worker)) as deployment:
             for rate in _PEER_RATES:
                 costs = loads.measure_cpu(deployment, self._make_turns(rate))
                 self._put(
-                    "**quix-streams**, CPU ms to sequence and project", rate, costs["sequencer"] + costs["projector"]
+                    f"**quix-streams with {label}**, CPU ms to sequence and project",
+                    rate,
+                    costs["sequencer"] + costs["projector"],
                 )
                 if rate:
                     latencies = loads.measure_latency(deployment, self._make_turns(rate, 1), _REDIS_POLL_SECONDS)
-                    self._put_latency("its ms until readable", rate, latencies)
+                    self._put_latency(f"ms until readable with {label}", rate, latencies)
 
     def measure_vectors(self) -> None:
         embedder = load_embedder(Settings(data=self._folder))

@@ -1,7 +1,9 @@
-"""A simpler job of the same shape as our sequencer and projector, in quix-streams. Its argument is the role.
+"""A simpler job of the same shape as our sequencer and projector, in quix-streams.
 
-It numbers each user's messages in Kafka transactions, and writes a row and two index entries to Redis. Nothing is
-validated or hashed, a retried command counts twice, and it commits only once a second.
+    python peer.py COMMIT_INTERVAL_MS ROLE
+
+The job numbers each user's messages in Kafka transactions, and writes a row and two index entries to Redis.
+Nothing is validated or hashed, and a retried command counts twice.
 """
 
 from __future__ import annotations
@@ -51,26 +53,38 @@ def _number_messages(command: dict[str, Any], state: Any) -> list[dict[str, Any]
     return [{**target, **part, "number": number} for number, part in enumerate(parts, first)]
 
 
-def _create_application(topic: str, **options: Any) -> Any:
+def _create_application(topic: str, interval: float, **options: Any) -> Any:
+    if interval < 1:  # Otherwise the Kafka client's own delays would outweigh a short commit interval.
+        no_delay = {"socket.nagle.disable": True}
+        options |= {
+            "consumer_poll_timeout": interval,
+            "consumer_extra_config": no_delay,
+            "producer_extra_config": {**no_delay, "linger.ms": 0, "retry.backoff.ms": 5},
+        }
     servers = os.environ["MNEMOLOG_KAFKA"]
     return Application(
-        servers, consumer_group=topic, auto_offset_reset="earliest", commit_every=_BATCH, commit_interval=1, **options
+        servers,
+        consumer_group=topic,
+        auto_offset_reset="earliest",
+        commit_every=_BATCH,
+        commit_interval=interval,
+        **options,
     )
 
 
-def sequence() -> None:
+def sequence(interval: float) -> None:
     """Number messages exactly once, with the numbers in RocksDB and its changelog."""
-    app = _create_application(_COMMANDS, processing_guarantee="exactly-once")
+    app = _create_application(_COMMANDS, interval, processing_guarantee="exactly-once")
     app.dataframe(app.topic(_COMMANDS)).apply(_number_messages, stateful=True, expand=True).to_topic(app.topic(_FACTS))
     app.run()
 
 
-def project() -> None:
+def project(interval: float) -> None:
     """Write rows through a sink."""
-    app = _create_application(_FACTS)
+    app = _create_application(_FACTS, interval)
     app.dataframe(app.topic(_FACTS)).sink(_RowSink())
     app.run()
 
 
 if __name__ == "__main__":
-    {"sequencer": sequence, "projector": project}[sys.argv[1]]()
+    {"sequencer": sequence, "projector": project}[sys.argv[2]](int(sys.argv[1]) / 1_000)

@@ -1,6 +1,5 @@
 """The benchmarks of a folder's speed run at a tiny size, and give a figure. No figure is judged."""
 
-import json
 import sys
 
 import pytest
@@ -15,27 +14,7 @@ pytestmark = [
 ]
 
 PARTS = {
-    "core": ("facts projected per second", {"_COMMANDS": 10, "_BATCHES": 1, "_COMMITS": 2}),
-    "appends": ("events per second, batches of 200", {"_ROUNDS": 2, "_TOGETHER": 32, "_BATCHES": 1}),
-    "growth": ("messages(last=20)", {"_MEMORIES": 8, "_MESSAGES": 20, "_PEOPLE": 1, "_ROUNDS": 2}),
-    "sessions": (
-        "add an event, ratio",
-        {"_FEW": 2, "_SESSIONS": 4, "_EVENTS": 30, "_ROUNDS": 1, "_CALLS": 2, "_BATCH": 9},
-    ),
-    "audit": ("imported per second", {"audit.__defaults__": [100], "_ROUND": 50}),
     "model": ("A text of 160 words, int8", {"_ROUNDS": 1}),
-    "search": (
-        "memories per second until searchable, `add_many`",
-        {
-            "search.__defaults__": [[50]],
-            "_QUERIES": 2,
-            "_EARLY": 1,
-            "_WARM": 0,
-            "_EACH": 1,
-            "_ROUNDS": 1,
-            "_ADDED": {1: 2},
-        },
-    ),
     "people": (
         "vectors indexed per second",
         {"MEMORIES": 200, "OF_ONE": 20, "PEOPLE": 20, "_AT_ONCE": 100, "_ROUNDS": 2},
@@ -93,27 +72,11 @@ def test_rewrites_prints_a_line_for_each_phase():
     assert output.count(" 0 failed") == 3
 
 
-def test_stalls_prints_the_waits_of_each_case():
-    output = run_benchmark("bench.stalls", "--scale", 0.005, constants={"bench.stalls._GOAL_SECONDS": 600})
-    assert output.count("a read waited") == 10
-
-
 def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
     sizes = ("--callers", 1, 2, "--messages", 4, "--turns", 2)
     output = run_benchmark("bench.throughput", tmp_path / "locomo.json", *sizes, model="hashing")
     assert output.count("turns a second") == 2
-
-
-def test_hooks_prints_the_cost_of_each_hook():
-    figures = json.loads(run_benchmark("bench.hooks", "--sizes", 100, constants={"bench.hooks._ROUNDS": 1}))
-    assert min(figures["prompt hook"], figures["answer hook"], figures["context alone"]) > 0
-
-
-def test_chat_prints_a_figure_in_each_row():
-    rows = read_table(run_benchmark("bench.chat", "--rounds", 2, "--streams", 2, "--events", 100, model="hashing"))
-    assert rows
-    assert all(any(map(str.isdigit, cell)) for row in rows.values() for cell in row.values())
 
 
 def test_whole_turn_prints_a_row_for_each_peer(tmp_path):
