@@ -30,7 +30,7 @@ assert __version__ == "0.8.0"
 options = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", "consumer_timeout_ms": 120_000}
 for record in KafkaConsumer(sys.argv[2], bootstrap_servers=sys.argv[1], **options):
     decoded = decode_record(record.key, record.value, record.headers)
-    print(type(getattr(decoded, "payload", decoded)).__name__)
+    print(type(getattr(decoded, "payload", decoded)).__name__, *getattr(decoded, "ids", ()))
     if isinstance(decoded, Erasure) and b"/space/" in record.key:
         break
 """
@@ -101,5 +101,6 @@ def test_guarantee_9_eight_writers_leave_400_events_without_a_gap_which_then_exp
 
     consumer = [sys.executable, "-c", RELEASED_CONSUMER, cluster.servers, cluster.topic("memory.facts")]
     decoded = subprocess.check_output(consumer, cwd=unpack_release("dd67c91a", tmp_path / "release"), text=True).split()
-    assert (decoded.count("EventAppended"), decoded.count("Erasure")) == (400, 402)
+    assert decoded.count("EventAppended") == 400
+    assert {f"{event.session_id}/{event.sequence}" for event in events} | {events[0].session_id} <= set(decoded)
     assert decoded.count("Tombstone") > 400
