@@ -42,7 +42,9 @@ def test_the_pipeline_prints_each_part(request):
     qdrant = qdrants.killable()
     request.addfinalizer(qdrant.remove)
     rows = read_table(run_benchmark("bench.pipeline", "--seconds", 1, "--backlog", 40, qdrant=qdrant.url))
-    assert [bool(cells["A backlog"]) for title, cells in rows.items() if title.startswith("**")] == [True] * 4
+    headlines = {title: cells["A backlog"] for title, cells in rows.items() if title.startswith("**")}
+    assert len(headlines) == 5
+    assert all(headlines.values()), f"a part has no figure for the backlog: {headlines}"
 
 
 def test_kafka_events_prints_the_size_of_a_snapshot():
