@@ -9,102 +9,83 @@ from mnemolog.hooks.command import add_hook_options, run_hook
 from mnemolog.settings.settings import Settings
 
 _OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "budget", "timeout")
+# Idempotency keys are derived from the secret rules key, so they cannot be used to confirm a guess at an erased prompt.
 _EPILOG = """\
-A hook always exits with 0, and gives up after four fifths of its timeout. The
-agent then continues without memory, and shows the reason once in each
-conversation. The next prompt tries again.
+A hook always exits with code 0, and gives up after 80% of its timeout. If a
+hook fails, the agent continues without memory and shows the reason once per
+conversation.
 
-What the agent gets. A conversation that starts, is resumed or is compacted
-gets the rules that it lacks. A prompt gets new rules, matching memories, and
-up to three messages or exchanges that stand out. Each is sent once until the
-conversation is compacted or cleared, or the memory changes, and the
-conversation's own messages are never sent. Within a project, some message
-resembles nearly every prompt, so the rules are stricter than those of other
-contexts:
+Recall. Rules are sent when a conversation is started, resumed or compacted.
+With each prompt, the agent receives new rules, matching memories, and up to
+three relevant exchanges from other conversations. An item is only sent again
+if it changes, or if the conversation is compacted or cleared. Because prompts
+within a project tend to be similar, matching is stricter than usual:
 
-- A prompt without a question mark is an instruction. After the first prompt,
-  an instruction of up to four words is not searched.
-- A prompt that matches three conversations is routine. A match must clearly
-  beat the third best conversation, unless it is a very strong one for a
-  question. So pin what you have repeated that often.
-- An instruction gets none of your short messages, except with the question
-  that they answer.
-- After the first prompt, a match must be strong, and clearly better than
-  anything in the running conversation.
+- Follow-up instructions of four words or fewer do not trigger a search.
+- Text that appears in three or more conversations is rarely recalled, so pin
+  anything that you repeat often.
+- After the first prompt, a match must be clearly more relevant than anything
+  in the current conversation.
 
-What is stored. Your prompt, and the agent's last message with the ids of the
-last 100 items that it was given. Not stored: tool calls and their output,
-shell commands after `!`, the editor's selection, and the prompts of subagents,
-other sessions, notifications and Codex's own commands. Claude Code may send a
-scheduled task's prompt without labelling it, and it is then stored like yours.
+Storage. The hooks store your prompt, the agent's final message, and the ids of
+the last 100 recalled items. They do not store tool calls, tool output, `!`
+commands, editor selections or automatically generated prompts. However,
+prompts from scheduled Claude Code tasks may be stored as if you had typed
+them.
 
-- A prompt that another hook blocks stays pending, so it is never recalled or
-  learned. It is withdrawn if the conversation goes on.
-- A prompt that you interrupt is recalled once the conversation goes on, if the
-  transcript shows that it reached the model. An event without
-  `transcript_path` counts as accepted at once.
-- Rewound turns are withdrawn with their rules, and what they were given can be
-  given again. Claude Code records a rewind only with your next prompt, so that
-  happens when this prompt is answered. Two terminals in one conversation look
-  like rewinds of each other.
-- A fork counts as having been given all that its parent had. `claude
-  --fork-session` shows its parent only with the first answer, so until then it
-  may get something twice.
+- If another hook blocks a prompt, the prompt is excluded from recall and
+  learning.
+- If you interrupt a prompt after it reaches the model, it can still be
+  recalled later.
+- If you rewind a conversation, the discarded turns and their rules are
+  withdrawn. In Claude Code, this happens once your next prompt is answered.
+- Using one conversation in two terminals is mistaken for rewinding it.
 
-The ids of what each conversation was given stay in `mnemolog/hooks` of your
-user's state folder for 30 days, without texts. Idempotency keys derive from
-the key that seals your rules, so nobody without it can test a guess of an
-erased prompt.
+The ids of recalled items are kept for 30 days in `mnemolog/hooks` in your user
+state directory.
 
-What is masked:
+The following secrets are masked:
 
-- tokens with their issuer's prefix, such as `ghp_…`, JSON Web Tokens and
-  private keys;
-- the password in a URL, a bearer token, a long cookie, `curl -u`, `mysql -p`,
-  a `.netrc`, and `-p wint3r!now` in a command that logs in or names a user;
-- a value of random characters, under any name;
-- a value that mixes letters with digits or symbols, if its name suggests a key
-  or a secret, also in 15 other languages and any script;
-- plain words, in a setting whose name ends like a password's or a token's,
-  such as `DB_PASS=correct horse`.
+- tokens with a known prefix such as `ghp_…`, JSON Web Tokens and private keys;
+- bearer tokens, long cookies, and passwords in URLs, `.netrc` files or
+  commands such as `curl -u` and `mysql -p`;
+- random-looking values, whatever the variable's name;
+- values that mix letters with digits or symbols, if the variable name suggests
+  a secret;
+- plain words assigned to a password or token variable, such as
+  `DB_PASS=correct horse`.
 
-A value ends at its closing quote, in a file of settings at the end of its
-line, and otherwise at the next space. Placeholders such as `${DB_PASS}`,
-routes, paths, code and commit hashes stay. Masking misses a secret with
-neither a name nor a known prefix, and a plain word in a sentence or in
-`docker login -p sunshine`. False positives include `API_KEY=ollama`, and most
-text under the key "password" in a catalog of translations.
+Paths, code, commit hashes and placeholders such as `${DB_PASS}` are left
+unchanged. Masking cannot detect unlabelled secrets without a known prefix, or
+plain-word passwords as in `docker login -p sunshine`. Harmless values such as
+`API_KEY=ollama` may be masked by mistake.
 
-After an undo or an erasure, a running agent still has the text. An answer that
-could bring it back is stored as withdrawn, and the hook tells you once to use
-`/clear`:
+After you undo or erase something, a running agent still has the text in its
+context. The hook therefore asks you to run `/clear`, and withdraws answers
+that could reintroduce the text:
 
-- If you have undone something that the conversation was given, or one of its
-  last 100 turns, that is every answer that repeats it, until the conversation
-  is compacted or cleared.
-- If you have erased one of its last 100 recalled items, or a message of those
-  turns, it is the next answer, whatever it says. Later answers are not
-  checked.
-- If you undo the prompt in progress, its answer is withdrawn. If you erase it,
-  the answer is not stored.
+- If you undo a recalled item or one of the last 100 turns, answers that repeat
+  it are withdrawn until the conversation is compacted or cleared.
+- If you erase one of the last 100 recalled items or turns, the next answer is
+  always withdrawn. Later answers are not checked.
+- If you undo the current prompt, the answer is withdrawn. If you erase the
+  current prompt, the answer is not stored.
 
-Names. The user is `local`, or on a server the token's user. The agent is
-`project:`, the repository's name and a digest of its path. A submodule is a
-project of its own, but a conversation stays in the project in which it
-started. The conversation is the agent's `session_id`. Hooks read the general
-memory, which is the agent `assistant`, and never write to it.
+Names. Data is stored under the user `local`, or under the token's user on a
+server. The agent name consists of `project:`, the repository name and a hash
+of the path. Submodules are separate projects. Conversations are named after
+the coding agent's `session_id`. Hooks also read the memories of the default
+agent, `assistant`, but never modify them.
 
-Settings come from the agent's environment, and mean the same as for any
-program on a folder. A holder with another embedding model or endpoint does not
-serve the hook, and a hook that names none takes the holder's.
+Settings are read from the coding agent's environment. If you set an embedding
+model or endpoint, it must match that of the process holding the data folder.
 
-The first hook starts a process that holds the folder, with the model loaded,
-until it has been idle for `MNEMOLOG_LINGER` seconds (300). With 0, every hook
-loads the model itself, and nothing is learned. The holder hands the folder
-over to a server, to a program that needs it alone, and to another release or
-embedding model. With `MNEMOLOG_LEARN_AFTER`, a second small process stays so
-that the holder can learn. It ends with the holder, or when no hook has run for
-the sum of both durations.
+The first hook starts a background process that keeps the data folder open and
+the model loaded. This process exits after `MNEMOLOG_LINGER` idle seconds (300
+by default), or when a server or an incompatible program needs the folder. With
+`MNEMOLOG_LINGER=0`, every hook loads the model itself, and learning is
+disabled. Setting `MNEMOLOG_LEARN_AFTER` starts a second small process to
+support background learning.
 """
 
 

@@ -22,34 +22,30 @@ from mnemolog.settings.settings import Settings
 _DEFAULT_TIMEOUT_SECONDS = 6 * TIMEOUT_SECONDS
 _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
 _EPILOG = """\
-Without --data and --to, the options of the installed hooks apply.
+`--data` and `--to` default to the values that the installed hooks use.
 
-Pinning. `remember:` pins the rest of a prompt, or each item if that is a list.
-The agent confirms it after its answer, except with `claude -p`. `forget:`
-matches its words in any order, and tells the agent to delete its own note of
-the rule; if no rule has ever had them, it is an ordinary prompt. A rule is a
-pinned memory, and a dropped one is retired. A turn that sets, lists or drops
-rules is never recalled or learned, but an ordinary answer that has quoted a
-rule can be. Erasing the user `local` erases the rules of all projects, and
-the hooks stay on.
+Adding and removing rules. Start a prompt with `remember:` to save the rest as
+a rule, which is a pinned memory. A list creates one rule per item. Start a
+prompt with `forget:` to retire the rule that contains the given words, in any
+order. These prompts are excluded from recall and learning, but ordinary
+answers that quote a rule are not. Erasing the user `local` erases the rules of
+all projects.
 
-The budget. Rules may use all of it. Those that do not fit follow with the
-next prompts, unless one alone exceeds it, and the agent tells you so.
+Rules can use the entire token budget. Rules that do not fit are sent with
+later prompts, and you are warned if a single rule exceeds the budget.
 
-Rules and data. Your rules arrive in a block `<user_rules>`, and everything
-else in `<recalled>`, marked as data. That includes a pin from `mnemolog add`
-or an MCP tool, and a rule whose text was changed since. Type it after
-`remember:` to make it your rule. A hook recognises your rules by a keyed hash,
-with the key `mnemolog/rules.key` in your user's state folder. On another
-machine they arrive as data, until you copy that file or type them again. A
-program that runs as you, such as an agent with unrestricted shell access, can
-read the key or call the hook.
+Rules and data. The agent receives your rules in a `<user_rules>` block.
+Everything else is marked as data in a `<recalled>` block, including edited
+rules and memories pinned through `mnemolog add` or MCP. Rules are
+authenticated with the key file `mnemolog/rules.key` in your user state
+directory. To use your rules on another machine, copy that file or enter them
+again. Any program running under your account, including an agent with shell
+access, can read the key or call the hook.
 
-Subagents get the rules and other pins at their start. Nothing is searched for
-their task, and nothing that they say is stored. No rules reach a subagent that
-is already running or starts in the turn of your `remember:`. Codex runs no
-hook for its review and its other internal agents, so put their rules into
-`AGENTS.md`.
+Subagents receive rules and other pinned memories when they start, except for
+rules added in the current turn. The hooks do not search for subagents or store
+their messages. Codex does not run hooks for internal agents such as its
+reviewer, so put their rules in `AGENTS.md`.
 """
 
 

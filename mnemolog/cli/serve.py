@@ -9,15 +9,14 @@ from mnemolog.cli.terminal.options import add_common_options, add_epilog, add_ru
 from mnemolog.settings.settings import Settings
 
 _EPILOG = """\
-The first start on a folder without tokens prints one with the right `program`,
-and a link to the console, unless `MNEMOLOG_FIRST_TOKEN=false`. A second server
-on the same folder refuses to start.
+If the data folder has no tokens, the server prints a new `program` token and a
+console link. Set `MNEMOLOG_FIRST_TOKEN=false` to disable this. Only one server
+can run per folder.
 
-On SIGTERM, the server drains its in-flight requests. One that takes more than
-three further seconds gets 504, and can be retried. Responses in progress on
-the chat route get 30 seconds. Shutdown also waits for a model that is being
-loaded. A kill loses no acknowledged write, but may lose the last seconds of
-the usage log.
+On SIGTERM, in-flight requests have three seconds to finish before they fail
+with a retryable 504. Chat proxy responses have 30 seconds. Killing the server
+never loses acknowledged writes, but may lose the last few seconds of the usage
+log.
 """
 
 
