@@ -81,7 +81,7 @@ class HeldReceipts:
 
     def _parse(self, note: MessageRow) -> dict[str, list[Receipt]]:
         if note["id"] not in self._notes:
-            self._notes[note["id"]] = parse_receipts(read_metadata(note))
+            self._notes[note["id"]] = parse_receipts(read_metadata(note) or {})
         return self._notes[note["id"]]
 
 
