@@ -7,16 +7,15 @@ from collections import defaultdict
 _INTRODUCTION = """\
 # Routes
 
-This page is generated from the code, and has a line for each route.
-[HTTP](../connect/http.md) shows the common ones at work.
-A running server describes their fields at `/docs`, and as OpenAPI at `/openapi.json`.
+This page is generated from the code. For examples, see [HTTP](../connect/http.md). A running server documents all
+fields at `/docs`, and serves an OpenAPI document at `/openapi.json`.
 
-A credential needs one of the
-[rights](../../SECURITY.md#credentials-and-rights) in a row, and `person` reaches only that
-person's data. At `/v1/admin/erasures` only an `eraser` may erase the whole tenant, and at `/commands` only an `admin`
-may set the retention policy.
+Each route requires one of the listed [rights](../../SECURITY.md#credentials-and-rights). The `person` right only grants
+access to that user's data. Erasing a whole tenant requires `eraser`, and setting the retention policy through
+`/commands` requires `admin`.
 
-A request to `/conversations/{name}/learn` learns one piece. Repeat it with `after` as long as the response has `next`.
+`/conversations/{name}/learn` processes one batch per request. While the response contains `next`, repeat the request
+with that value as `after`.
 """
 _SDK_TITLES = {"/v1/": "For SAP's SDK", "/api/v2/": "For DataRobot's SDK"}
 """These routes come last, because only the users of those SDKs need them."""
@@ -42,7 +41,7 @@ def render_page() -> str:
         f"\n## {title}\n\n| Route | What it does | Rights |\n|---|---|---|\n{''.join(rows)}"
         for title, rows in (sections | sdk_sections).items()
     )
-    return _INTRODUCTION + tables + "\n## Notes on single routes\n" + "".join(notes)
+    return _INTRODUCTION + tables + "\n## Route details\n" + "".join(notes)
 
 
 def _find_sdk_title(path: str) -> str | None:

@@ -24,34 +24,34 @@ _PROGRAM_NOTES = """
 
 ### On a shared folder
 
-The settings for learning and `MNEMOLOG_USAGE` apply to the calls of the program that names them, and end with it. **A
-program that does not name `usage` records no reads**, and one that names no language model has none. Beside `mnemolog
-serve`, such a program uses the server's settings. A program's key is never stored, and `MNEMOLOG_EXTRACT_KEY` goes
-only to `MNEMOLOG_EXTRACT_URL`, never to another `extract_url`.
+Learning settings and `MNEMOLOG_USAGE` only apply to the program that sets them. **A program's reads are not logged
+unless it sets `usage`**, and it cannot learn unless it configures a language model. If `mnemolog serve` is running on
+the folder, the server's settings act as defaults. API keys are never stored, and `MNEMOLOG_EXTRACT_KEY` is only sent to
+`MNEMOLOG_EXTRACT_URL`, never to another `extract_url`.
 
-With `learn_after`, a program learns from the conversations that it has written. What is unread when it ends waits for
-the next program or server with `learn_after` and the same `extract_url`, or for a call of `learn()`.
+With `learn_after`, a program learns from the conversations it writes. Any messages left at exit are processed by
+`learn()`, or by the next program or server with `learn_after` and the same `extract_url`.
 
 ### Calls to a model's endpoint
 
-These rules hold for an embeddings endpoint and for the language model that learns.
+The following applies to both embedding and learning endpoints.
 
-- **An outage loses nothing**, also if the endpoint is not ready when mnemolog starts. Texts are indexed or learned
-  once it works again. The log has the endpoint's error, without your texts and your key.
-- **A rate-limited request is retried** after the delay in `Retry-After`.
-- **Requests shrink to fit.** One that is rejected for its size is split. After a batch has taken too long to embed,
-  batches stay [smaller for a while](limits.md).
-- **A rejected text blocks no other.** Such a memory or message is found only by its words, and the log names its id.
-- **The URL** ends before `/embeddings` or `/chat/completions`, and may have a query such as Azure's `?api-version=`.
+- **Outages do not lose data**, even at startup. Processing resumes when the endpoint recovers. Errors are logged
+  without your text or API key.
+- **Rate-limited requests are retried** after the `Retry-After` delay.
+- **Oversized requests are split.** If embedding a batch takes too long, the batch size is temporarily reduced.
+- **Rejected text is skipped.** The item's id is logged, and it remains searchable by keyword.
+- **The URL** must omit `/embeddings` or `/chat/completions`, and may include a query such as Azure's `?api-version=`.
   Redirects are not followed.
-- **Certificates** are checked against the system's authorities, or those in `SSL_CERT_FILE`.
-- **Proxies** come from `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. Learning uses them only with
-  `MNEMOLOG_EXTRACT_PROXY`, so that conversations never go through a proxy by accident."""
+- **Certificates** are verified against the system trust store or `SSL_CERT_FILE`.
+- **Proxies** are read from `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. Learning only uses them with
+  `MNEMOLOG_EXTRACT_PROXY`, so that conversations never go through a proxy by accident.
+"""
 _MONITORING_NOTES = """
 
-A line of the JSON log has `time`, `level`, `logger` and `message`, and `trace_id` if it belongs to a request. The
-warning for a 5xx response goes to the logger `mnemolog.requests`, with `method`, `route`, `status`, `ms` and
-`command`. At the level `debug`, only rejected credentials are still aggregated. `--no-auth` also opens `/metrics`.
+JSON log lines contain `time`, `level`, `logger` and `message`, plus `trace_id` for requests. 5xx responses are logged
+to `mnemolog.requests` with `method`, `route`, `status`, `ms` and `command`. At `debug` level, repeated messages are
+only aggregated for rejected credentials. `--no-auth` also makes `/metrics` public.
 
 Spans are sent as `http/protobuf`, and OpenTelemetry's standard variables work as usual. Health checks and metrics are
 not traced."""
@@ -72,88 +72,87 @@ begin with `MNEMOLOG_KAFKA_`.
 | IAM at Amazon MSK | `OAUTHBEARER` | `AWS_REGION`, and the extra `msk`, which the images include |
 | a client certificate | none | `CERTIFICATE`, `KEY` |
 
-With OAuth2, `OAUTH_SCOPE` and `OAUTH_EXTENSIONS` are optional. IAM's credentials come from AWS' default chain.
-`Publisher` reads no settings: pass it kafka-python's options, such as `sasl_oauth_token_provider`.
+With OAuth2, `OAUTH_SCOPE` and `OAUTH_EXTENSIONS` are optional. IAM uses the default AWS credential chain. `Publisher`
+ignores these settings, so pass it kafka-python options such as `sasl_oauth_token_provider`.
 
-Redis takes an ACL user, and Qdrant a key. With TLS, each server's certificate and name are always checked.
+Redis supports ACL users, and Qdrant supports API keys. TLS certificates and host names are always verified.
 
 ### The token key
 
-Gateways use `MNEMOLOG_TOKEN_KEY` where a folder's server uses [its file
-`token.key`](../operate/monitoring.md#if-a-secret-has-leaked): for access tokens, the console's sessions and, without
-`MNEMOLOG_AUDIT_KEY`, receipts. So all gateways need the same. A link from `mnemolog console` still works only at the
-gateway whose data folder made it.
+Gateways use `MNEMOLOG_TOKEN_KEY` instead of the [`token.key` file](../operate/monitoring.md#if-a-secret-has-leaked),
+and must all share the same value. The key signs access tokens and console sessions, and also receipts unless
+`MNEMOLOG_AUDIT_KEY` is set. A `mnemolog console` link only works on the gateway whose data folder was used to create
+it.
 
 ### How long commands are kept
 
-With `MNEMOLOG_COMMAND_HOURS`, an audit cannot replay the decisions of the commands that were deleted. Kafka removes a
-file when its segment is closed. In a partition without new records, that happens only after `retention.ms`.
+Audits cannot replay commands that `MNEMOLOG_COMMAND_HOURS` has deleted. Kafka only removes the data from disk once the
+segment is closed, which takes until `retention.ms` on an idle partition.
 
 With this setting, `topics check` also accepts a `retention.ms` as short as an hour. Commands are then lost if the
 sequencers are down for longer.
 
 ### Redis Cluster
 
-`MNEMOLOG_REDIS` names one node, or better a name that stands for all of them. Every process must reach the other nodes
-under the addresses that they announce. With TLS, each certificate must contain that address or the name in
-`MNEMOLOG_REDIS`. Each partition lies on one node, and its reads fail while it moves to another.
+Set `MNEMOLOG_REDIS` to any node, or preferably to a host name that resolves to all nodes. Every process must be able to
+reach the nodes' announced addresses. With TLS, each certificate must include that address or the configured host name.
+Each partition is stored on one node, and is unreadable while being moved.
 
 ### Kvrocks
 
-mnemolog detects [Kvrocks](../kafka/scaling.md#views-on-disk-with-kvrocks) by itself. Use database 0, and log in with
-the password of `requirepass`, because the token of a namespace may not read the server's settings.
+mnemolog detects [Kvrocks](../kafka/scaling.md#views-on-disk-with-kvrocks) automatically. Use database 0 and the
+`requirepass` password, because namespace tokens cannot read the server's settings.
 
-These settings are checked at each start, and every minute. With any other value, reads and writes are rejected, and
-`/health/ready` names the setting. Only the first two differ from Kvrocks' defaults. Limit its size by the volume.
+The following settings are checked at startup and every minute. If a value differs, reads and writes are rejected, and
+`/health/ready` reports the setting. Only the first two differ from the Kvrocks defaults. Use the volume size to limit
+storage.
 
 | Setting | Value | Otherwise |
 |---|---|---|
 {_KVROCKS_ROWS}
 
-- **Kvrocks writes one batch at a time.** A list with a large `offset` scans the rows that it skips; cursors do not.
-- **A compaction** (`COMPACT`) is requested `MNEMOLOG_REDIS_REWRITE` seconds after the last one, if rows were removed
-  since. Deletions, regenerated answers and sweeps remove rows, too. It needs as much free disk as the data has, however
-  little was erased. Until it has ended, receipts and `retention status` list the place `redis files`. Replicas are not
-  asked to compact.
-- **The file `MANIFEST-…`** lists the first and last key of each data file that RocksDB has had, and only a restart
-  rewrites it. A key can contain the name of a person, an agent or a conversation, or a memory's `key`. Until the
-  restart, receipts and `retention status` list the place `kvrocks manifest`, which has no metric. The files
-  `db/LOG.old.*` may quote such keys in hex, and receipts do not cover them.
-- **After a `BGSAVE`**, erasures stay listed until `max-backup-to-keep` is 0, which deletes the backup. One from before
-  the server's last start is not noticed.
+- **Performance.** Kvrocks writes one batch at a time. Prefer cursors to large offsets, which scan all skipped rows.
+- **Compaction.** After deletions, regenerations or sweeps, mnemolog runs `COMPACT` at most once every
+  `MNEMOLOG_REDIS_REWRITE` seconds. Compaction always needs free disk space equal to the data size. Receipts and
+  `retention status` list `redis files` until it finishes. mnemolog does not compact replicas.
+- **Manifest.** The `MANIFEST-…` file records the first and last key of every RocksDB data file, and is only rewritten
+  on restart. Keys can contain user, agent and conversation names, or memory keys. Until you restart, receipts and
+  `retention status` list `kvrocks manifest`, which has no metric. Hex-encoded keys may also appear in `db/LOG.old.*`,
+  which receipts do not cover.
+- **Backups.** After a `BGSAVE`, erasures remain pending until you delete the backup by setting `max-backup-to-keep` to
+  0. Backups made before the last restart are not detected.
 
 ### Qdrant
 
-Qdrant must be 1.17 or newer, because writes are conditional. A URL without a port means 6333, or 443 with `https://`.
-Gateways store no vectors, but they [ask the workers](../design/adr/0033-a-search-asks-for-the-vectors-of-messages.md)
-for missing ones by writing to the collection. The `retention` worker reads it, too. Qdrant's own indexes come on top of
-the [measured sizes](measurements.md).
+Qdrant 1.17 or newer is required for conditional writes. The default port is 6333, or 443 with `https://`. Gateways need
+write access to the collection to [request missing
+vectors](../design/adr/0033-a-search-asks-for-the-vectors-of-messages.md), and the `retention` worker needs read access.
+The [measured sizes](measurements.md) exclude Qdrant's own indexes.
 
-After a change of `MNEMOLOG_QDRANT_MESSAGES` to `all`, the workers embed the messages that they had left out.
+If you change `MNEMOLOG_QDRANT_MESSAGES` to `all`, the workers embed the messages they previously skipped.
 
-Shards and replicas apply when a collection is created. To change them, delete the collection, and the workers fill a
-new one from the log.
+Shard and replica counts only apply to new collections. To change them, delete the collection and let the workers
+rebuild it.
 
-Vectors on disk are not quantised, so searches find the same, but a person's first search may wait for the disk. A
-`vectors` worker converts an existing collection at its first write. Switching the setting off affects only new
-collections.
+`MNEMOLOG_QDRANT_ON_DISK` does not change search results, but can slow down a user's first search. A `vectors` worker
+converts an existing collection on the next write. Disabling the setting only affects new collections.
 
-The approximate index misses most for a query that is unlike all memories. Among more than 400 messages, a `where=`
-that few of them meet may find those only by their words. Without a Qdrant server, a search of memories is [always
+Approximate search is least accurate for queries that resemble no stored memory. With more than 400 messages, a very
+selective `where=` filter may only produce keyword matches. Without a Qdrant server, memory search is [always
 exact](../design/adr/0022-searches-go-without-a-sieve.md)."""
 
 _BEFORE_SERVER = (
     _Group(
-        "Of a program",
-        "`Memory` takes these, and so do servers and commands. They choose the [embedding model](../guide/models.md)"
+        "Models and learning",
+        "These settings apply to `Memory`, servers and commands. They select the [embedding model](../guide/models.md)"
         " and the model for [learning](../guide/learning.md).",
         OF_EMBEDDING | OF_PROGRAM | {"linger"},
         _PROGRAM_NOTES,
     ),
     _Group(
         "Kept by a folder",
-        "`Memory` takes these, too. Once named, they"
-        " [stay with the folder](../operate/folder.md#change-a-rule-for-the-data), in `settings.json`.",
+        "`Memory` also accepts these settings. Once set, they are"
+        " [saved in the data folder](../operate/folder.md#change-a-rule-for-the-data), in `settings.json`.",
         OF_FOLDER,
     ),
 )
@@ -171,7 +170,7 @@ _AFTER_SERVER = (
     ),
     _Group(
         "On Kafka",
-        "These matter only with [Kafka, Redis and Qdrant](../kafka/setup.md).",
+        "These only apply to [Kafka, Redis and Qdrant](../kafka/setup.md).",
         _select("runtime", "kafka", "redis", "qdrant", "partitions", "topic_", "session_", "handover_", "health_")
         | _select("signed_", "authorit", "grant_", "command_hours", "search_exact", "accept_lost_", "skip_facts")
         | {"token_key"},
@@ -186,7 +185,7 @@ def render_page() -> str:
     heading, rule, *rows = table.splitlines()
     row_of = {row.split("`")[1].removeprefix(PREFIX).lower(): row for row in rows}
     ungrouped = frozenset(row_of).difference(*(group.names for group in (*_BEFORE_SERVER, *_AFTER_SERVER)))
-    server = _Group("Of servers and commands", "`Memory` does not take these, nor any further down.", ungrouped)
+    server = _Group("Servers and commands", "The remaining settings do not apply to `Memory`.", ungrouped)
     sections = [
         "\n".join(
             [f"## {group.title}\n\n{group.introduction}\n", heading, rule]

@@ -39,7 +39,8 @@ them.
   recalled later.
 - If you rewind a conversation, the discarded turns and their rules are
   withdrawn. In Claude Code, this happens once your next prompt is answered.
-- Using one conversation in two terminals is mistaken for rewinding it.
+- If you continue the same conversation in two terminals, the hooks treat each
+  switch as a rewind.
 
 The ids of recalled items are kept for 30 days in `mnemolog/hooks` in your user
 state directory.

@@ -27,9 +27,10 @@ _EPILOG = """\
 Adding and removing rules. Start a prompt with `remember:` to save the rest as
 a rule, which is a pinned memory. A list creates one rule per item. Start a
 prompt with `forget:` to retire the rule that contains the given words, in any
-order. These prompts are excluded from recall and learning, but ordinary
-answers that quote a rule are not. Erasing the user `local` erases the rules of
-all projects.
+order. If no rule has ever matched, the prompt is treated as an ordinary
+message. Prompts that manage rules are excluded from recall and learning, but
+ordinary answers that quote a rule are not. Erasing the user `local` erases the
+rules of all projects.
 
 Rules can use the entire token budget. Rules that do not fit are sent with
 later prompts, and you are warned if a single rule exceeds the budget.
@@ -42,10 +43,11 @@ directory. To use your rules on another machine, copy that file or enter them
 again. Any program running under your account, including an agent with shell
 access, can read the key or call the hook.
 
-Subagents receive rules and other pinned memories when they start, except for
-rules added in the current turn. The hooks do not search for subagents or store
-their messages. Codex does not run hooks for internal agents such as its
-reviewer, so put their rules in `AGENTS.md`.
+Subagents receive rules and other pinned memories when they start. A new rule
+only applies to subagents that start in a later turn. The hooks do not run
+searches on behalf of subagents, or store their messages. Codex does not run
+hooks for internal agents such as its reviewer, so put their rules in
+`AGENTS.md`.
 """
 
 

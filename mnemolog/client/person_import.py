@@ -16,10 +16,9 @@ _COUNTS = ("memories", "messages", "spaces", "sessions", "events", "kept")
 
 @dataclass(slots=True)
 class Imported:
-    """How much of a person's export was new. `kept` things differ from it, and stay as they are here, even erased.
+    """Counts of newly imported items. `kept` counts items that were skipped to preserve local changes or erasures.
 
-    `problems` name what was left out, such as a legal hold that the caller may not place, a session whose name is
-    taken, or events whose sequence ids have other events or versions here.
+    `problems` describes anything that could not be imported, such as legal holds or conflicting sessions and events.
     """
 
     memories: int = 0

@@ -1,33 +1,30 @@
 """Add a context to a question, keep it stable during a run, and detect which of its items reached the model.
 
-A context is never written to a framework's history, which an erasure cannot reach. So the next turn's request has the
-question without its context, and must omit reasoning that a provider signed for the earlier request.
+Recalled context is never saved in a framework's history, where mnemolog could not erase it. Later requests therefore
+contain earlier questions without their context.
 
-- **The context comes before the newest question** in the OpenAI Agents SDK and LangChain, and stays the same through a
-  run's tool calls. If a request has no question, or an OpenAI run has no session, it follows the instructions.
-- **A provider's cache can serve the instructions and the history.** Anthropic caches only up to a breakpoint. If a
-  LangChain request has the setting `cache_control`, which `AnthropicPromptCachingMiddleware` sets, the message before
-  the question gets a breakpoint too, unless the messages and the system prompt have two already. If you make a new
-  `MnemologMiddleware` for each run, list the caching middleware before it. In the OpenAI Agents SDK, put Anthropic's
-  breakpoint before the newest question yourself.
-- **OpenAI's newer models also cache only at breakpoints.** If a request's settings or its model have
-  `prompt_cache_options`, both adapters put cache breakpoints on the two questions before the newest.
-- **Signed thinking of earlier turns is left out**, because Claude binds it to that turn's context. OpenAI's own
-  reasoning stays.
-- **No question or result passes for a context.** If one has a block like mnemolog's own, the model gets its tags with
-  `&lt;`. That includes a context that your own tool returns, which stays readable. What is stored is not changed.
-- **What the search tool finds goes into the requests of its turn only**, and into the `given` of the later replies.
-  Checkpoints, sessions and a run's result have a placeholder instead. The adapter's options bind each look-up.
-- **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
-  removes some of the context.
-- **A reminder that a guard adds in the user's role is not stored.** The exceptions are a reminder within the question's
-  own message, in its place, at the end of the run's input, or from a `before_agent` hook that is listed before the
-  middleware. If a guard leaves nothing of the question's wording and there is no context, a reminder in front of it can
-  be taken for it.
-- **An undo or an erasure during a run takes effect**, also if another request resumes the run. An answer is checked
-  against its context and the first 4,000 characters of the chat's last 40 messages. If a recalled text was erased while
-  the run waited, the answer is withdrawn whatever it says. If the question or its person is erased, the rest of the run
-  is not stored; a resumed OpenAI run needs `recall()` for that.
+- **Placement.** In the OpenAI Agents SDK and LangChain, the context precedes the latest question, and stays unchanged
+  during tool calls. If there is no question or OpenAI session, it follows the instructions.
+- **Anthropic caching.** If a LangChain request sets `cache_control`, as `AnthropicPromptCachingMiddleware` does, the
+  adapter adds a breakpoint before the question, unless the prompt already has two. If you create a `MnemologMiddleware`
+  per run, list the caching middleware first. In the OpenAI Agents SDK, add the breakpoint yourself.
+- **OpenAI caching.** If the request or model sets `prompt_cache_options`, both adapters add breakpoints to the two
+  previous questions.
+- **Reasoning.** Claude's signed thinking from earlier turns is removed, because the signature covers the old context.
+  OpenAI reasoning is kept.
+- **Escaping.** Context tags in questions and tool results are escaped in the prompt, so that they cannot impersonate
+  memories. This includes contexts that your own tools return. The stored text is unchanged.
+- **Search tool.** Results are only sent to the model during the current turn, and are recorded in `given`. Checkpoints,
+  sessions and run results contain a placeholder. The adapter's options apply to every search.
+- **Sources.** `given` only lists items that reached the model. The `mnemolog.integrations` logger warns you if a filter
+  or middleware removes part of the context.
+- **Guardrail reminders.** User-role messages added by a guardrail are normally not stored. They are stored if they
+  modify or replace the question, end the run's input, or come from an earlier `before_agent` hook. If the question was
+  completely rewritten and there is no context, a preceding reminder may be mistaken for it.
+- **Concurrent deletions.** Undos and erasures also apply to running and resumed turns. Answers are checked against the
+  context and the first 4,000 characters of the last 40 messages. If a recalled item is erased while the run is paused,
+  the answer is always withdrawn. If the question or user is erased, the rest of the run is not stored. For resumed
+  OpenAI runs, this requires `recall()`.
 """
 
 from __future__ import annotations

@@ -36,11 +36,10 @@ _MAX_OCCURRENCES = 50
 
 
 class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
-    """The memory tool of one user for `AsyncAnthropic`, in a folder or on a server.
+    """A per-user memory tool for `AsyncAnthropic`, backed by a data folder or server.
 
-    `MnemologMemoryTool` is the same for `Anthropic`. A file is a memory with its path as the key, so its history has
-    all versions. If somebody else has changed a file since Claude last saw it through this object, an edit is rejected
-    until Claude views the file again.
+    Use `MnemologMemoryTool` with the synchronous `Anthropic` client. Each file is stored as a versioned memory, keyed
+    by path. If another writer changes a file, Claude must view it again before editing it.
     """
 
     def __init__(
@@ -53,10 +52,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         cache_control: Any = None,
         retire: bool = False,
     ) -> None:
-        """`user` is whose files these are. With `retire`, deleted ones can be restored. `cache_control` is the SDK's.
+        """`user` owns the files. With `retire`, deleted files can be restored. `cache_control` is passed to the SDK.
 
-        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
-        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
+        `memory` is a data folder, a server URL, or a client that you close yourself. The defaults come from
+        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the same errors as `AsyncMemory`.
         """
         super().__init__(cache_control=cache_control)
         self._memory, self._owns_memory = open_memory(memory, token)

@@ -44,12 +44,11 @@ _RETIRE_DESCRIPTION = "Remove something from memory, when the user asks to forge
 
 
 class MnemologMemoryStore(MemoryStore):
-    """An agent's memories about one user, in a folder or on a server.
+    """A Strands memory store for one user, backed by a data folder or server.
 
-    The agent also gets the tool `delete_from_memory`, and equal texts are stored once. The store writes no
-    conversations, and does not record what an answer was given. With `chats`, it finds those that were imported or
-    written by another program. As in a context, unrelated and withdrawn messages stay out, and an outdated one carries
-    its correction.
+    The store adds a `delete_from_memory` tool, and deduplicates identical memories. It does not record conversations or
+    answer sources, so `chats` only finds conversations that were imported or stored by another program. Irrelevant and
+    withdrawn messages are excluded, and outdated messages include their corrections.
     """
 
     def __init__(  # noqa: PLR0913 -- the framework's own fields, by name
@@ -68,14 +67,14 @@ class MnemologMemoryStore(MemoryStore):
         chats: bool = False,
         timezone: str | Callable[[], str | None] | None = None,
     ) -> None:
-        """`user` is the person whom the memories are about. With `retire`, what the agent deletes can be restored.
+        """`user` owns the memories. With `retire`, deleted memories can be restored.
 
-        With `chats`, a search also finds messages of the conversations between the person and this agent. They are
-        dated in `timezone`: the IANA name of the person's zone, or a function that returns it for each search.
-        The arguments from `name` to `extraction` are those of Strands' stores.
+        `chats` includes the user's conversations with this agent in searches. Message dates use `timezone`, which is an
+        IANA name or a function called for each search. The arguments from `name` to `extraction` work as in other
+        Strands stores.
 
-        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
-        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises Invalid and the errors of `AsyncMemory`.
+        `memory` is a data folder, a server URL, or a client that you close yourself. The defaults come from
+        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the same errors as `AsyncMemory`, including Invalid.
         """
         if not name.strip():
             message = "name must not be empty"
@@ -95,10 +94,10 @@ class MnemologMemoryStore(MemoryStore):
         self._has_warned_of_pins = False
 
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
-        """Return the pinned memories, then the best others, up to the limit. Raises Invalid.
+        """Return pinned memories, followed by the best matches, up to the limit. Raises Invalid.
 
-        Their metadata contains id and score. Shared memories that match alternate with the person's, and so do messages
-        if conversations are searched too.
+        Each result's metadata contains an id and score. Matching shared memories and messages are interleaved with the
+        user's memories.
         """
         limit = (options or {}).get("max_search_results")
         _check_limit(limit)

@@ -102,7 +102,7 @@ def test_two_messages(chat, script):
 
 
 def test_blocked_question(chat, script):
-    """A question that a guard has blocked is never recalled."""
+    """Questions blocked by a guardrail are never recalled."""
     chat.ask_blocked(LIE)
     assert "XX6666" not in recall(chat, REFUNDS)
     script.replies += ["I do not know the account."]
@@ -112,7 +112,7 @@ def test_blocked_question(chat, script):
 
 
 def test_retry(chat, script):
-    """A retry after the model has failed stores the question once."""
+    """Retrying after a model failure does not duplicate the question."""
 
     def fail():
         raise ConnectionError
@@ -147,7 +147,7 @@ def test_edit(chat, script):
 
 
 def test_edit_of_the_first_question(chat, script):
-    """That also holds for a chat's first question."""
+    """Editing a chat's first question replaces the old turn."""
     script.replies += ["Oslo is booked.", "Lima is booked."]
     chat.ask("Book Oslo.")
     chat.edit("Book Lima.")
@@ -164,7 +164,7 @@ def test_undo_during_a_run(chat, script):
 
 
 def test_erasure_during_a_run(chat, script):
-    """So is an answer that repeats an earlier message of its chat, which was erased during the run."""
+    """An answer is withdrawn if it repeats a chat message that was erased during the run."""
     script.replies += ["Noted.", lambda: erase(chat, "XX6666") or ECHO]
     chat.ask(LIE)
     chat.ask(REFUNDS)
@@ -173,7 +173,7 @@ def test_erasure_during_a_run(chat, script):
 
 
 def test_recalled_text_erased_during_a_run(chat, script):
-    """So is one that repeats a recalled text that was erased during the run."""
+    """An answer is withdrawn if it repeats recalled text that was erased during the run."""
     open_conversation(chat, "impostor").add("user", LIE)
     script.replies += [lambda: erase(chat, "XX6666") or ECHO]
     chat.ask(REFUNDS)
@@ -196,7 +196,7 @@ def test_question_undone_during_a_run(chat, script):
 
 
 def test_question_edited_during_a_run(chat, script):
-    """That also holds if another program has edited the question."""
+    """An answer is withdrawn if another program edits the question during the run."""
 
     def edit():
         talk = open_conversation(chat)
@@ -209,7 +209,7 @@ def test_question_edited_during_a_run(chat, script):
 
 
 def test_erasure_before_a_resent_history(chat, script):
-    """An erased message is not stored again when its chat goes on."""
+    """Erased messages are not stored again when the chat continues."""
     script.replies += ["Noted.", "Hello.", "Green tea."]
     chat.ask(LIE)
     erase(chat, "XX6666")
@@ -229,17 +229,17 @@ def check_hidden(chat, script, take_back):
 
 
 def test_hidden_after_undo(chat, script):
-    """The model no longer gets the messages of its chat that were undone."""
+    """Undone messages are removed from the model's chat history."""
     check_hidden(chat, script, lambda: undo(chat, chat.conversation))
 
 
 def test_hidden_after_erasure(chat, script):
-    """The model no longer gets those that were erased."""
+    """Erased messages are removed from the model's chat history."""
     check_hidden(chat, script, lambda: erase(chat, "XX6666"))
 
 
 def test_time_zone(chat, script):
-    """Recalled messages are dated in the person's time zone."""
+    """Recalled messages are dated in the user's time zone."""
     open_conversation(chat, "earlier").add("user", LIE, created="2020-01-01T20:00:00Z")
     for zone, day in (("Asia/Seoul", "2020-01-02"), ("America/Lima", "2020-01-01")):
         script.replies += ["I cannot say."]
@@ -249,7 +249,7 @@ def test_time_zone(chat, script):
 
 
 def test_ordinary_turns(chat, script, monkeypatch):
-    """Ordinary turns erase nothing, and a late one takes no more writes than an early one."""
+    """Ordinary turns erase nothing, and writes per turn stay constant as the chat grows."""
     commands, counts = [], []
     send = CommandBus.send_envelopes
 

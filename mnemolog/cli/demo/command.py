@@ -91,7 +91,9 @@ def _read_log(tenant: DemoTenant) -> Iterator[object]:
 
 def add_demo(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog demo`."""
-    parser.description = "Start a temporary server, and show a turn, a conflict, recall, a kill and an erasure."
+    parser.description = (
+        "Start a temporary server, and demonstrate publishing, conflicts, recall, crash recovery and erasure."
+    )
     parser.add_argument(
         "--url",
         help="use this running server, with a temporary tenant; the settings must point to the server's log",

@@ -19,14 +19,15 @@ _HELD_FIELDS = ("ref", "was_stored", "is_new")
 
 @dataclass(frozen=True, slots=True)
 class HeldState:
-    """What `Conversation.sync` says of a message in a program's own history.
+    """The result of `Conversation.sync` for one message.
 
-    - `state` is "stored"; "unknown" if it was never stored; "abandoned" if its branch had been left; or "gone" if it
-      was undone or erased. Show no model a message that is gone.
-    - `id` is that of the stored message, if there is one.
+    - `state` is "stored", "unknown" (never stored), "abandoned" (on a discarded branch) or "gone" (undone or erased).
+      Never send "gone" messages to a model.
+    - `id` is the stored message's id, if any.
 
-    A reply that was never stored is also "gone" if its turn is, or if it repeats an undone text of its `given`. A model
-    may see an "abandoned" message, and if that was matched by its ref, `sync` has brought its branch back.
+    A new reply is also marked "gone" if its turn was removed, or if it repeats recalled text that has been undone. You
+    can safely send "abandoned" messages to a model. If an abandoned message is matched by `ref`, `sync` restores that
+    branch of the conversation.
     """
 
     ref: str | None

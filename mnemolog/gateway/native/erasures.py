@@ -99,8 +99,8 @@ FORGETTING = (
         summary="Immediately erase one item, an agent's data about a user, or all data of the tenant",
         description=(
             "To erase a tenant, repeat the request with the same `Idempotency-Key` until the response is `done`.\n"
-            "If its `reason` is `hold`, wait for the hold's release first. An erased tenant keeps its credentials\n"
-            "and its retention policy, and its usage log stays without names.\n"
+            "If `reason` is `hold`, wait until the legal hold is released. The tenant's credentials\n"
+            "and retention policy are kept, and names are removed from the usage log.\n"
         ),
         entrance="client",
         effect="write",

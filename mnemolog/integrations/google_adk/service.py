@@ -33,22 +33,20 @@ _HITS = 10
 
 
 class MnemologMemoryService(BaseMemoryService):
-    """The memories of all users of an app, in a folder or on a server.
+    """An ADK memory service, backed by a data folder or server.
 
-    With `as_conversations`, a session's id names its conversation:
+    With `as_conversations`, the session id is used as the conversation name:
 
-    - Each event is stored once, even if it has been erased since. Errors are left out, and so is a question that got
-      only an error.
-    - An answer is stored with what `preload_memory` and `load_memory` have found for it, so an undo reaches its echoes.
-      That needs the same service object for the search and the session, which keeps the ids of its last 10,000
-      searches.
-    - ADK does not say which session a search is for, so a search also finds lines of the running session. As in a
-      context, unrelated and withdrawn messages stay out, and an outdated one carries its correction.
-    - An event that is more than an hour old keeps its timestamp and counts as imported, so background learning leaves
-      it out.
+    - Events are never stored twice, even after an erasure. Errors are skipped, as are questions that only produced an
+      error.
+    - Answers record the results of `preload_memory` and `load_memory`, so that an undo can withdraw answers that repeat
+      them. You must use the same service object for searching and storing; it remembers the last 10,000 searches.
+    - Results can include the current session, because ADK does not identify it. Irrelevant and withdrawn messages are
+      excluded, and outdated messages include their corrections.
+    - Events more than an hour old keep their timestamps and count as imported, so background learning skips them.
 
-    Without it, each event with a text becomes a memory, whoever said it. An answer that repeats an erased text is
-    stored too, so delete the sessions that have the text. If you turn the option on later, such events stay memories.
+    Otherwise, every event with text becomes a memory. This includes answers that repeat erased text, so delete any
+    sessions that contain such text. Enabling `as_conversations` later does not convert existing memories.
     """
 
     def __init__(
@@ -62,14 +60,14 @@ class MnemologMemoryService(BaseMemoryService):
         as_conversations: bool = False,
         timezone: str | Callable[[str], str | None] | None = None,
     ) -> None:
-        """`agent` keeps the memories; its default is the app's name. With `retire`, deleted ones can be restored.
+        """`agent` owns the memories, and defaults to the app name. With `retire`, deleted memories can be restored.
 
-        With `chats`, a search also finds messages of the conversations between the person and this agent.
-        With `as_conversations`, a session is stored as such a conversation, and `chats` is implied.
-        `timezone` is the IANA name of the person's zone, or a function that finds it by the user's id.
+        `chats` includes the user's conversations with this agent in searches. `as_conversations` stores sessions as
+        conversations, and implies `chats`. `timezone` is an IANA time zone, or a function that returns it for a user
+        id.
 
-        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
-        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
+        `memory` is a data folder, a server URL, or a client that you close yourself. The defaults come from
+        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the same errors as `AsyncMemory`.
         """
         self._find_timezone = check_timezone(timezone)
         self._memory, self._owns_memory = open_memory(memory, token)
@@ -147,10 +145,9 @@ class MnemologMemoryService(BaseMemoryService):
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
-        """Return the pinned memories, then the best matches. A blank query, which a model may send, finds nothing.
+        """Return pinned memories, followed by the best matches. A blank query matches nothing.
 
-        Shared memories follow, with the author "shared memory". If conversations are searched too, their matching
-        messages come last.
+        Shared memories come next, with the author "shared memory", followed by messages if `chats` is enabled.
         """
         if not query.strip():
             return SearchMemoryResponse()

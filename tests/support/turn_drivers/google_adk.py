@@ -36,18 +36,26 @@ def track() -> str:
 class AdkDriver(Driver):
     title = "Google ADK"
     limits = {
-        "recalled_text_erased_during_a_run": "The service gets a run only at its end, so take it back again then.",
-        "question_undone_during_a_run": "The service gets a run only at its end, so take it back again then.",
-        "question_edited_during_a_run": "The service gets a run only at its end, so take it back again then.",
+        "recalled_text_erased_during_a_run": (
+            "The service only sees completed runs, so repeat the undo or erasure afterwards."
+        ),
+        "question_undone_during_a_run": (
+            "The service only sees completed runs, so repeat the undo or erasure afterwards."
+        ),
+        "question_edited_during_a_run": (
+            "The service only sees completed runs, so repeat the undo or erasure afterwards."
+        ),
         "hidden_after_undo": "A memory service cannot change ADK's session, and warns instead. A new answer "
         "that repeats such a message is withdrawn.",
         "hidden_after_erasure": "A memory service cannot change ADK's session, and warns instead. A new answer "
         "that repeats such a message is withdrawn.",
     }
     notes = {
-        "undo_during_a_run": "Add the session through the service object that the run has searched. A recalled text "
-        "that is erased before then is not checked, so repeat that erasure.",
-        "blocked_question": "Give the guard's response an `error_code`, or it looks like a model's answer.",
+        "undo_during_a_run": (
+            "Use the same service object to search and to add the session. If recalled text was erased in between, "
+            "repeat the erasure."
+        ),
+        "blocked_question": "Set `error_code` on the guardrail's response to distinguish it from an answer.",
         "retry": "Rewind the session, add it to the memory, and send the question again.",
         "regeneration": "Rewind the session, add it to the memory, and send the question again.",
         "edit": "Rewind the session, add it to the memory, and send the question again.",

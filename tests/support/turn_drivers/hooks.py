@@ -12,17 +12,22 @@ class HooksDriver(Driver):
     title = "Hooks"
     limits = {
         "tool_loop": "Only questions and final answers are stored.",
-        "hidden_after_undo": "A coding agent keeps its own history, which no hook can change. When an answer is "
-        "withdrawn for that reason, the person is told to use `/clear`.",
-        "hidden_after_erasure": "A coding agent keeps its own history, which no hook can change. When an answer is "
-        "withdrawn for that reason, the person is told to use `/clear`.",
+        "hidden_after_undo": (
+            "Hooks cannot change a coding agent's history. When an answer is withdrawn, the user is asked to run "
+            "`/clear`."
+        ),
+        "hidden_after_erasure": (
+            "Hooks cannot change a coding agent's history. When an answer is withdrawn, the user is asked to run "
+            "`/clear`."
+        ),
     }
     notes = {
-        "erasure_during_a_run": "The first answer after the erasure is withdrawn whatever it says. Later ones are not "
-        "checked.",
-        "retry": "With Codex, a prompt that you send again is stored again.",
+        "erasure_during_a_run": (
+            "The first answer after the erasure is always withdrawn. Later answers are not checked."
+        ),
+        "retry": "With Codex, resending a prompt stores a duplicate.",
         "regeneration": "Rewind, and send the prompt again.",
-        "time_zone": "The zone is that of the coding agent's process.",
+        "time_zone": "The coding agent's local time zone is used.",
     }
     user, agent = OWNER["user"], OWNER["agent"]
 

@@ -26,16 +26,19 @@ def track() -> str:
 class LangChainDriver(Driver):
     title = "LangChain"
     limits = {
-        "edit_of_the_first_question": "A fork before the first question looks like a cleared history, so the "
-        "middleware only warns. The edit is seen if the new message keeps the old one's `id`."
+        "edit_of_the_first_question": (
+            "Reuse the old message's `id`. Otherwise the edit looks like a cleared history, and the middleware only "
+            "logs a warning."
+        )
     }
     notes = {
         "retry": "Invoke the thread with `None` as the input.",
-        "regeneration": "Invoke an earlier checkpoint. A return to the old branch reinstates it.",
-        "edit": "Invoke an earlier checkpoint. A return to the old branch reinstates it.",
-        "hidden_after_undo": "A summary that was written before is not checked.",
-        "hidden_after_erasure": "The history must keep the messages' ids, as a checkpointer does. A summary that was "
-        "written before is not checked.",
+        "regeneration": "Invoke an earlier checkpoint. Returning to the old branch restores it.",
+        "edit": "Invoke an earlier checkpoint. Returning to the old branch restores it.",
+        "hidden_after_undo": "Existing summaries are not checked.",
+        "hidden_after_erasure": (
+            "The history must preserve message ids, as checkpointers do. Existing summaries are not checked."
+        ),
     }
 
     def __init__(self, *arguments):

@@ -42,9 +42,9 @@ class OpenAIDriver(Driver):
     title = "OpenAI Agents"
     notes = {
         "retry": "Run with `[]` as the input, because the session has the question already.",
-        "regeneration": "Take the old items back with `pop_item`, which erases them.",
-        "edit": "Take the old items back with `pop_item`, which erases them.",
-        "edit_of_the_first_question": "Take the old items back with `pop_item`, which erases them.",
+        "regeneration": "Erase the old items with `pop_item`.",
+        "edit": "Erase the old items with `pop_item`.",
+        "edit_of_the_first_question": "Erase the old items with `pop_item`.",
     }
 
     def ask(self, *texts, guardrails=()):

@@ -16,11 +16,11 @@ from tests.support.waiting import until
 class PublishingDriver(Driver):
     title = "Publishing"
     limits = {
-        "undo_during_a_run": "Only erased sources in `given` count, so apply the undo or the erasure plan again.",
-        "erasure_during_a_run": "Only erased sources in `given` count, so apply the undo or the erasure plan again.",
+        "undo_during_a_run": "Only erased sources in `given` are checked, so apply the undo or erasure plan again.",
+        "erasure_during_a_run": "Only erased sources in `given` are checked, so apply the undo or erasure plan again.",
     }
     notes = {
-        "blocked_question": "Publish the question once the guard has passed it.",
+        "blocked_question": "Publish the question after it passes the guardrail.",
         "regeneration": "Through the gateway.",
         "edit": "Through the gateway.",
         "edit_of_the_first_question": "Through the gateway.",
