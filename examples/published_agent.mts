@@ -1,7 +1,7 @@
 // An agent that publishes each step of a turn to Kafka. If you kill it, restart it with the same arguments.
 //
 // Set MNEMOLOG_URL, MNEMOLOG_TOKEN, OPENAI_API_KEY and MODEL. Set PAYMENTS_URL to a service that accepts an
-// idempotency key. Then run:
+// idempotency key. Then, with Node.js 22.18 or later, run:
 //
 //     npm install kafkajs openai
 //     node published_agent.mts cal requests/17 "Please refund order 7."

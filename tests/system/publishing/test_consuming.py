@@ -91,8 +91,16 @@ def test_an_agent_that_starts_before_the_topics_exist_waits_for_them(kafka, tmp_
     cluster = Cluster(kafka.servers, prefix=f"early{uuid.uuid4().hex[:8]}.")
     surround(monkeypatch, cluster, "redis://127.0.0.1:1")
 
+    def is_waiting():
+        return "waiting for the topic" in "".join(capfd.readouterr())
+
+    with run_agent(AGENT, tmp_path) as agent:
+        until(is_waiting, pause=0.5, timeout=180)
+        agent.terminate()
+        assert agent.wait(60) == 0
+
     with run_agent(AGENT, tmp_path):
-        until(lambda: "waiting for the topic" in "".join(capfd.readouterr()), pause=0.5, timeout=180)
+        until(is_waiting, pause=0.5, timeout=180)
         subprocess.run([Path(sys.executable).with_name("mnemolog"), "topics", "create"], check=True)
         asyncio.run(write_facts(cluster, Partition().run(add_memory("first")).facts))
         assert list(until(lambda: read_copy(tmp_path / "memories.db")).values()) == ["first"]
