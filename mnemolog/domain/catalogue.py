@@ -1,7 +1,7 @@
-"""The registry of all command and fact classes, keyed by the type in their `ce_type` header.
+"""The registry of all command and fact classes, keyed by the value of the `ce_type` header.
 
-1. A type is the storage format: once released, its name and the meaning of its fields never change.
-2. Tests fold a stored example of each fact.
+These types are the storage format. After a type is released, neither its name nor the meaning of its fields may
+change. `tests/unit/domain/test_golden.py` checks a stored example of each type.
 """
 
 from __future__ import annotations

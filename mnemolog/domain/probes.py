@@ -1,7 +1,8 @@
-"""Probes: commands that ask the sequencer about an earlier command, and are always rejected.
+"""Probes are commands that ask the sequencer whether a command id has been used, without changing anything.
 
-A probe names a message from 1970, and is sent under the other command's id. If that id is in the idempotency window,
-the rejection is `key-reused`, and `existing` names the command's first message. A rejection spends no id.
+A probe is sent with the id in question and targets a message dated 1970, which cannot exist, so the probe is always
+rejected. If the id is in the idempotency window, the reason is `key-reused`, and `existing` identifies the first
+message that the earlier command stored. A rejected command does not use up its id.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ _NO_MESSAGE = make_id(0, 0, b"", 0)
 
 
 def make_probe(agent: str, invoker: str) -> Undo:
-    """Return a probe for a command about this owner. It is an undo, because that names both an owner and a message."""
+    """Return a probe for this agent and user. `Undo` is used because it specifies both an owner and a message."""
     target = UndoTarget(agent=agent, invoker=invoker, undo=_NO_MESSAGE)
     return Undo(target=target, parts=(SetWithdrawn(message=_NO_MESSAGE, withdrawn=True),))
 
 
 def is_probe(command: Command) -> bool:
-    """Tell whether a command is a probe. Gateways up to 0.6.0 send a deletion, which names no owner."""
+    """Return whether a command is a probe. Gateways up to 0.6.0 probe with `DeleteMessage`, which has no owner."""
     if isinstance(command, DeleteMessage):
         identifier = parse_id(command.target.message)
         return identifier is not None and time_in(identifier) == 0

@@ -1,12 +1,13 @@
-"""Stale keys: idempotency keys that are over a day old, and whose write is no longer stored (ADR 0075).
+"""Detect stale idempotency keys: keys that were used over a day ago for data that is no longer stored (ADR 0075).
 
-The idempotency window moves only with its slot's facts, so a quiet slot keeps keys for any time. A command with a stale
-key may be a late retry or a new write. Storing it could undo an erasure, and calling it a retry could lose a write in
-silence. So the decider rejects it.
+The idempotency window advances only when a slot receives facts, so an idle slot can remember a key indefinitely. A
+command with a stale key could be either a late retry or a new write. Storing a retry could bring erased data back,
+while ignoring a new write would silently lose data. The decider therefore rejects the command.
 
-1. A key is stale if any part of its write has been erased, deleted, retired or overwritten.
-2. The key of a deletion never is, nor that of a reply whose question is still stored.
-3. Neither a retry nor a rejection has facts, so this rule needs no flag in `Rules`.
+An old key is stale if any part of the original write was erased, deleted, retired or overwritten. The key of a
+deletion is never stale, and neither is the key of a reply whose question is still stored.
+
+This check needs no flag in `Rules`, because it only turns a retry into a rejection, and neither produces facts.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ STALE_KEY = Rejected(
 
 
 def is_stale(reader: StateReader, context: DecisionContext, acceptance: Acceptance, command: Command) -> bool:
-    """Tell whether the key of a command is stale. The command must look like a retry of `acceptance`."""
+    """Return whether a command's key is stale. Call this only for a command that looks like a retry of `acceptance`."""
     if acceptance.time > context.at - context.rules.window_time:
         return False
     if isinstance(command, RestoreMemory):
@@ -46,7 +47,7 @@ def is_stale(reader: StateReader, context: DecisionContext, acceptance: Acceptan
     if command.SENDER != "agent" or _answers_stored_question(reader, context, acceptance, command):
         return False
 
-    # The first facts come from the parts, one each. A deletion has no parts.
+    # Each part of the command produced one fact, and these facts come first. A deletion has no parts.
     return not all(
         _is_stored(reader, context, command, fact, acceptance.ordinal)
         for fact in acceptance.facts[: len(command.parts)]
@@ -56,7 +57,7 @@ def is_stale(reader: StateReader, context: DecisionContext, acceptance: Acceptan
 def _answers_stored_question(
     reader: StateReader, context: DecisionContext, acceptance: Acceptance, command: Command
 ) -> bool:
-    """Tell whether a command replies to a stored question to which the accepted command can have replied, too."""
+    """Return whether a command replies to a question that is still stored and is older than the accepted command."""
     group = acceptance.facts[0].stream
     replies = [part for part in command.parts if isinstance(part, message.NewMessage)]
     for name in {reply.question or reply.reply_to for reply in replies}:
@@ -67,7 +68,7 @@ def _answers_stored_question(
 
 
 def _is_stored(reader: StateReader, context: DecisionContext, command: Command, fact: Answered, ordinal: int) -> bool:
-    """Tell whether readers still get what a fact has written. `ordinal` is that of its acceptance."""
+    """Return whether reads still return the data that a fact wrote. `ordinal` is the acceptance's ordinal."""
     state = reader.stream(fact.stream)
     if state is None or not fact.of:  # `of` is 0 once the fact is erased.
         return False
@@ -76,7 +77,7 @@ def _is_stored(reader: StateReader, context: DecisionContext, command: Command, 
         case GroupState(owner=owner):
             return not ranges.is_erased(reader, owner, ordinal)
         case MemoryState(last_edit=last_edit):
-            # A later change of the pin alone overwrites only a write that has set the pin.
+            # Pinning or unpinning the memory later counts as overwriting only if the original write set the pin.
             sets_pin = any(getattr(part, "pinned", None) for part in command.parts) or last_edit < fact.version
             is_unchanged = _is_last_of_stream(reader, fact) if sets_pin else last_edit == fact.version
             return is_unchanged and memory.current(reader, fact.stream, context.now) is not None
@@ -99,7 +100,7 @@ def _has_space(reader: StateReader, context: DecisionContext, space: str) -> boo
 
 
 def _is_unchanged(reader: StateReader, fact: Answered) -> bool:
-    """Tell whether a fact has created its space or session, or is the last change to that or to one of its events."""
+    """Return whether a fact created a space or session, or is the latest change to a space, session or event."""
     if fact.version == 0:
         return True
     if fact.subject != own_id(fact.stream):

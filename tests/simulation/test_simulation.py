@@ -91,7 +91,7 @@ def test_guarantee_4_stale_tokens_are_refused_and_current_ones_are_not(seeds: ra
 
 
 def test_guarantee_6_live_views_equal_those_rebuilt_from_the_log_compacted_or_whole(seeds: range) -> None:
-    """The law of holes for views: rows, places, counts."""
+    """Compacting the log does not change the rows, indexes or counts of the views."""
     held("views", seeds)
 
 

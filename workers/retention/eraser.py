@@ -1,7 +1,8 @@
-"""The eraser: removes hidden data that was too large to erase with one command.
+"""Finish erasures that were too large for one command.
 
-The eraser only proposes commands: one `EraseRange` for each waiting stream in each round, until the closing `Erased`.
-The sequencer decides them, interleaved with users' commands.
+The sequencer's state lists the streams with unfinished erasures in `state.erasing`. In each round, the eraser
+proposes one `EraseRange` command per stream, until an `Erased` fact with `ended` closes the stream. The sequencer
+decides these commands in between users' commands. The list is derived from facts, so erasures resume after a crash.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from mnemolog.workers.sequencer.state import State
 ACTOR = f"{WORKERS}eraser"
 _ERASURES_AT_ONCE = 20
 FACTS_PER_ROUND = 100
-"""Facts erased in one round, over all streams. A user's write may have to wait for one round."""
+"""The total number of facts to erase per round. It is small because a user's write may have to wait for a round."""
 
 
 def proposals(
     state: State, entropy: Callable[[int], bytes], encode: Encode = encode_command, facts: int = FACTS_PER_ROUND
 ) -> Sequence[CommandRecord]:
-    """Return commands that each erase the next range of a waiting stream, at most 20.
+    """Return an `EraseRange` command for each of up to 20 streams with unfinished erasures.
 
-    `facts` is the total number of facts to erase; each command erases at least one. `encode` makes a command's record.
+    The budget of `facts` is divided among the commands, with at least one fact each.
     """
     waiting = sorted(state.erasing)[:_ERASURES_AT_ONCE]
     limit = max(1, facts // max(1, len(waiting)))
@@ -67,7 +68,7 @@ def _classify_stream(name: str) -> Literal["memory", "session", "contents", "own
 
 
 def _get_owner_hash(state: State, name: str) -> bytes:
-    """Return the hash under which the things of a space or owner are listed, b"" for other streams."""
+    """Return the index key of a space's sessions or an owner's data, or empty bytes for other kinds of stream."""
     stream = state.stream(name)
     if stream and isinstance(stream.body, SpaceState):
         return hash_space(state, own_id(name))

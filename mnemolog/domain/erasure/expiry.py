@@ -1,7 +1,8 @@
-"""Expiry marks tell what has aged out from what somebody had erased. Only the latter withdraws late replies (ADR 0075).
+"""Distinguish data that expired from data that was erased on request (ADR 0075).
 
-An erasure for age says `expired`, and the fold marks each of its ids. Erasures are never compacted away, so a replay
-finds the same marks.
+A reply that arrives late is withdrawn if it relied on data that was erased on request, but not if the data merely
+expired. To record the difference, the erasure fact has the field `expired`, and the fold stores a mark for each
+expired id. `Erased` facts stay in the log forever, so a replay rebuilds the same marks.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _Removal = MemoryDeleted | MemoryErased | MessageErased
 
 
 def mark_expired(context: DecisionContext, decision: Decision) -> Decision:
-    """Return a decision whose erasures say that they are for age."""
+    """Return the decision with `expired` set on every draft that removes a memory or a message."""
     if isinstance(decision, Rejected) or not context.rules.marked_expiry:
         return decision
     return [
@@ -28,9 +29,9 @@ def mark_expired(context: DecisionContext, decision: Decision) -> Decision:
 
 
 def index_expired(reader: StateReader, fact: Fact, delta: Delta) -> None:
-    """Mark the ids that a fact removes for their age."""
+    """Record the ids of the memories or messages that this fact removes because they expired."""
     removal = fact.payload
-    if "expired" not in removal.model_fields_set:  # Every fact comes here, and this is far cheaper than `isinstance`.
+    if "expired" not in removal.model_fields_set:  # This runs for every fact, and `isinstance` is much slower.
         return
 
     ids = [message_of(took.subject) for took in removal.took] if isinstance(removal, MessageErased) else [fact.subject]
@@ -39,10 +40,10 @@ def index_expired(reader: StateReader, fact: Fact, delta: Delta) -> None:
 
 
 def has_expired(reader: StateReader, tenant: str, identifier: str) -> bool:
-    """Tell whether a memory or message is gone for its age."""
+    """Return whether a memory or message was removed because it expired."""
     return reader.key(hash_expired(reader, tenant, identifier)) is not None
 
 
 def hash_expired(reader: StateReader, tenant: str, identifier: str) -> bytes:
-    """Return the hash under which the state marks an expired id."""
+    """Return the state key that marks an id as expired."""
     return reader.hash("expired", tenant, identifier)

@@ -46,9 +46,10 @@ class Fact(NamedTuple):
     """The fact's number in its slot, without gaps."""
     command: str
     """The id of the command that has produced the fact."""
+    # The fact's index among the facts that its command produced, starting at 0. Stored in the `index` header.
     nth: int
     of: int
-    """The fact is number `nth` among the `of` facts of its command."""
+    """The number of facts that the command produced, as in "fact `nth` of 3". Stored in the `count` header."""
     actor: str
     rules: str
     """Identifies the settings under which the command was decided."""

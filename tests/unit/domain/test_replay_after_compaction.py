@@ -1,8 +1,8 @@
-"""The law of holes and determinism, as properties over random histories.
+"""Property tests: decisions are deterministic, and do not change when compaction removes erased facts from the log.
 
-A history is a list of commands: appends, updates, deletions, erasures, repeats under few idempotency keys, by a few
-tenants, owners, users; with a clock that stands still, jumps, and runs backwards. The limits are small, so that ranges,
-windows and prunings happen in a dozen commands.
+Each random history mixes writes, deletions, erasures and retries from a few tenants and users. The clock can stand
+still, jump or run backwards. Limits are set low so that a dozen commands are enough to split an erasure into ranges
+and to overflow the idempotency window.
 """
 
 from __future__ import annotations
@@ -337,7 +337,7 @@ def fold(records: Sequence[FactRecord], state: State) -> State:
 
 
 def logical(world: World, state: State) -> dict[str, Any]:
-    """Return all that decisions can see, by asking for everything that ever was."""
+    """Return everything that decisions can read from the state, by looking up every id in the history."""
     facts, rules = world.folded, world.rules
     streams = {f.stream for f in facts}
     marks = {
@@ -388,7 +388,7 @@ def logical(world: World, state: State) -> dict[str, Any]:
 
 
 def probes(world: World) -> Iterator[Envelope]:
-    """Yield commands about everything that ever was, and every command once more."""
+    """Yield a retry of every command, and new commands for every entity in the history."""
     yield from {id(e): e for e in world.said}.values()
     wanted: list[tuple[Command, str]] = []
     for kind in dict.fromkeys(KINDS):
@@ -411,7 +411,7 @@ def answer(world: World, state: State, asked: Envelope) -> list[FactRecord] | Ac
 
 
 def compacted(world: World, kept: Sequence[bool] = ()) -> list[FactRecord]:
-    """Return the facts without those that have a null record; `kept` spares what the cleaner has not reached."""
+    """Return the facts that have no tombstone. `kept` selects erased facts that compaction has not removed yet."""
     doomed = [f.key for f in world.facts if f.key in world.tombstones]
     spared = {key for key, keep in zip(doomed, kept, strict=False) if keep}
     return [f for f in world.facts if f.key not in world.tombstones or f.key in spared]
@@ -430,7 +430,7 @@ def steps(*kinds: str | tuple[str, int]) -> list[Step]:
     return [*opening(FOCI[3]), *[(kind, 0, b, 9, 0, 0) for kind, b in plain]]
 
 
-# A key that was freed by a fact which the cleaner has taken, where the one that took the key is still there.
+# Compaction has removed the fact that released a key, but not the fact that claimed the key.
 FREED = steps(*["update_session"] * 3, "delete_session", "erase", ("erase", 1), *["create_session"] * 5,
     "delete_session", ("erase", 3))  # fmt: skip
 # An acceptance that left the window before an older one did, as the clock was set back, and was erased then.
@@ -461,7 +461,7 @@ LINEAGE: list[Step] = [(kind, 0, b, 9, 0, 500) for kind, b in (
 def test_a_compacted_log_folds_to_the_same_decisions_as_the_whole_log(
     steps: list[Step], rules: Rules, limit: int, kept: list[bool]
 ) -> None:
-    """Folding the compacted log, however far the cleaner has come, decides as folding the whole log."""
+    """This must also hold when compaction has removed only some of the erased facts."""
     with patch.object(ranges, "ERASE_LIMIT", limit):
         world = World(rules).live(steps)
         whole = fold(world.facts, State(MemorySnapshot(KEY)))
@@ -475,7 +475,7 @@ def test_a_compacted_log_folds_to_the_same_decisions_as_the_whole_log(
 def test_guarantee_2_the_same_commands_give_the_same_bytes(
     steps: list[Step], rules: Rules, limit: int, sizes: list[int], restarts: bool
 ) -> None:
-    """Whoever decides a command log, in whatever batches, restarted from compacted facts or not: byte for byte."""
+    """Neither batch sizes nor restarts from a compacted log may change the facts."""
     with patch.object(ranges, "ERASE_LIMIT", limit):
         world = World(rules).live(steps)
         again = World(rules)
