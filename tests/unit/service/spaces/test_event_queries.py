@@ -59,7 +59,17 @@ def test_a_date_covers_its_whole_day(memory, user, order):
     assert memory.events(user=user, since="0001-01-01", until="9999-12-31") == [event]
 
 
-@pytest.mark.parametrize("arguments", [{"after": "3"}, {"since": "Tuesday"}, {"user": ""}, {"type": ""}, {"limit": 0}])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"after": "3"},
+        {"since": "Tuesday"},
+        {"user": ""},
+        {"type": ""},
+        {"limit": 0},
+        {"since": "2026-02-01", "until": "2026-01-01"},
+    ],
+)
 def test_a_bad_filter_is_named(memory, arguments):
     with pytest.raises(Invalid, match=next(iter(arguments))):
         memory.events(**arguments)

@@ -105,6 +105,19 @@ def test_a_reply_that_was_never_stored_counts_like_its_question(memory, chat, mo
     assert is_withdrawn(chat, history) == is_erased, "the reply's new receipt changed the result"
 
 
+@pytest.mark.parametrize(("is_erased", "state"), [(False, "stored"), (True, "gone")])
+def test_a_new_message_from_the_assistant_can_follow_an_expired_turn(memory, chat, monkeypatch, is_erased, state):
+    (question,) = chat.sync([ADDRESS], store=True)
+    if is_erased:
+        chat.delete_message(question.id)
+
+    expire_messages(memory, monkeypatch)
+    reminder = {"role": "assistant", "content": ADDRESS_ECHO, "ref": "reminder", "is_new": True}
+    for _ in range(2):
+        assert [held.state for held in chat.sync([ADDRESS, reminder], store=True)] == ["gone", state]
+    assert len(chat.messages()) == (0 if is_erased else 1)
+
+
 @pytest.mark.parametrize("is_reversed", [False, True])
 def test_an_undo_that_a_sync_has_seen_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed):
     chat.sync([ADDRESS], store=True)
