@@ -3,8 +3,11 @@
 The indexer reads a batch of facts, embeds the changed texts, and stores the points together with a checkpoint. Each log
 position has one owner:
 
-    IndexWriter.stored  <=  Indexer.offset  <=  the Lookahead's offsets  <=  the projector's checkpoint
-    (resume point)          (next batch)        (urgent changes)
+    IndexWriter.stored  <=  Indexer.offset  <=  the projector's checkpoint
+    (resume point)          (next batch)
+
+The `Lookahead` has its own offsets, for the range between the last two. The tests are in
+`tests/unit/recall/test_search.py` and `tests/system/vectors/`.
 
 1. Only the newest text of a memory is embedded. A batch is about one second of work, however long the texts are.
 2. The indexer stays behind the projector, because it looks up each memory's owner in the views.
@@ -87,7 +90,7 @@ class Indexer:
 
         `recheck_seconds` is the least time between two reads of the index's checkpoint. It must be 0 unless the index
         moves its checkpoint conditionally, because writing to an index that was lost would hide the loss.
-        `pass_markers` is as for a `Projector`.
+        `pass_markers` advances an offset past Kafka's transaction markers.
         """
         self._log = log
         self._store = store

@@ -69,11 +69,14 @@ class Lookahead:
         self._removed_ids.clear()
 
         missing = [text for text in texts if not self._is_cached(text)]
+        # During this call, `_run_if_due` adds to `_removed_ids` and `_points`.
         embedded = await self._maker.embed(missing, self._removed_ids, self._run_if_due)
         if embedded is None:
             return None
 
         current = [point for point in embedded if not self._is_outdated(point)]
+        # A cached point may belong to a memory that was removed since. The batch that contains the removal deletes
+        # the point again, and until then searches skip it because the memory has no row.
         return current + [self._points[text.id] for text in texts if self._is_cached(text)]
 
     def evict(self, texts: Sequence[ScopedText], removed_ids: set[str]) -> None:
