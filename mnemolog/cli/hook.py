@@ -11,9 +11,9 @@ from mnemolog.settings.settings import Settings
 _OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "budget", "timeout")
 # Idempotency keys are derived from the secret rules key, so they cannot be used to confirm a guess at an erased prompt.
 _EPILOG = """\
-A hook always exits with code 0, and gives up after 80% of its timeout. If a
-hook fails, the agent continues without memory and shows the reason once per
-conversation.
+A hook stops waiting once 80% of its timeout has elapsed. The exit code is
+always 0. If a hook fails, the agent continues without memory and shows the
+reason once per conversation.
 
 Recall. Rules are sent when a conversation is started, resumed or compacted.
 With each prompt, the agent receives new rules, matching memories, and up to

@@ -27,10 +27,10 @@ _EPILOG = """\
 Adding and removing rules. Start a prompt with `remember:` to save the rest as
 a rule, which is a pinned memory. A list creates one rule per item. Start a
 prompt with `forget:` to retire the rule that contains the given words, in any
-order. If no rule has ever matched, the prompt is treated as an ordinary
-message. Prompts that manage rules are excluded from recall and learning, but
-ordinary answers that quote a rule are not. Erasing the user `local` erases the
-rules of all projects.
+order. If no current or former rule contains those words, the prompt is treated
+as an ordinary message. Prompts that manage rules are excluded from recall and
+learning. An ordinary answer that quotes a rule can still be recalled. Erasing
+the user `local` erases the rules of all projects.
 
 Rules can use the entire token budget. Rules that do not fit are sent with
 later prompts, and you are warned if a single rule exceeds the budget.

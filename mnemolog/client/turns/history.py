@@ -26,8 +26,8 @@ class HeldState:
     - `id` is the stored message's id, if any.
 
     A new reply is also marked "gone" if its turn was removed, or if it repeats recalled text that has been undone. You
-    can safely send "abandoned" messages to a model. If an abandoned message is matched by `ref`, `sync` restores that
-    branch of the conversation.
+    can safely send "abandoned" messages to a model. If your history contains the `ref` of an abandoned message, `sync`
+    restores that branch of the conversation.
     """
 
     ref: str | None
