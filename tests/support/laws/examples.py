@@ -52,6 +52,10 @@ EXAMPLES = {
     "an erased call leaves a note": "a=paid; b=erase call@a",
     # Events
     "a retried batch restores no event": "a=recorded in batch; b=delete event@a; c=retry@a; d=forget user; e=retry@a",
+    "a model's fields are stored, moved and erased": "a=recorded as model; b=retry@a; c=move; d=delete event@a",
+    "two sources can share an id, and their retries restore nothing": (
+        "a=recorded by two sources; b=delete event@a; c=retry@a; d=forget user; e=retry@a"
+    ),
     "a moved batch expires": "a=recorded in batch; b=move; c=messages expire",
     "an event outlasts a move and months": "a=recorded; b=update event@a; c=move; d=month passes",
     "a moved event expires like a message": "a=recorded; b=move; c=messages expire",

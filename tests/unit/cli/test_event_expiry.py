@@ -5,11 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from mnemolog import Memory
+from mnemolog import Memory, SessionEvent
 from mnemolog.audit import verifier
+from mnemolog.client import Conflict
 from mnemolog.consumers import Erasure, decode_record
 from tests.support.clocks import pass_days
 from tests.support.command_line import facts
+from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
 SIZES = {"long": 130, "short": 3, "held": 2}
@@ -18,6 +20,10 @@ SIZES = {"long": 130, "short": 3, "held": 2}
 
 def measure_log(data):
     return sum(len(record.value) + len(str(record.headers)) for record in facts(data) if record.value)
+
+
+def find_facts(data, text):
+    return [record for record in facts(data) if record.value and text in record.value]
 
 
 @pytest.fixture
@@ -72,12 +78,66 @@ def test_the_log_shrinks_and_every_reader_learns_of_each_event(run, data, tmp_pa
 
 
 @pytest.mark.usefixtures("swept")
-def test_a_restore_brings_no_expired_event_back(run, tmp_path):
+@pytest.mark.parametrize("backup", ["before.tar", "after.tar"])
+def test_a_restore_brings_no_expired_event_back(run, tmp_path, backup):
+    run("backup", str(tmp_path / "after.tar"))
     erasures, restored = tmp_path / "erasures.jsonl", tmp_path / "restored"
     run("erasures", "list", str(erasures))
     assert '"event/7"' in erasures.read_text()
-    assert run("restore", str(tmp_path / "before.tar"), "--erasures", str(erasures), where=restored).code == 0
+    assert run("restore", str(tmp_path / backup), "--erasures", str(erasures), where=restored).code == 0
 
     with Memory(restored, model="hashing") as memory:
         kept = {user: [event.sequence for event in memory.session("Quince", user=user).events()] for user in SIZES}
+        next_sequences = {user: memory.session("Quince", user=user).add("tick").sequence for user in SIZES}
     assert kept == {"long": [130], "short": [], "held": [0, 1]}
+    assert next_sequences == {"long": 131, "short": 0, "held": 2}
+    assert run("audit", "verify", "--jobs", "1", where=restored).code == 0
+
+
+def test_an_expired_session_leaves_no_name_and_can_be_reopened_or_imported(run, data):
+    with Memory(data, model="hashing") as memory:
+        reopened, imported, held = (memory.session("Quince", user=user) for user in ("Zebulon", "ida", "held"))
+        for session in (reopened, imported, held):
+            session.add_many([{"type": "tick"}] * 3)
+        memory.add("A hold needs some data.", user="held")
+        export = memory.export(user="ida")
+        memory.set_retention(message_days=0)
+        run("retention", "sweep")
+        memory.set_retention(message_days=None)
+        assert memory.sessions(user="ida") == []
+        assert not find_facts(data, b"Quince")
+
+        first = reopened.add("tick", expected=0, idempotency_key="k")
+        assert reopened.add("tick", expected=0, idempotency_key="k") == first
+        with pytest.raises(Conflict):
+            reopened.add("tick", expected=0)
+        memory.forget(user="Zebulon", receipt=True)
+        assert not find_facts(data, b"Zebulon")
+        assert reopened.add("tick").sequence == 0
+
+        memory.import_person(export)
+        assert [event.sequence for event in imported.events()] == [0, 1, 2]
+        imported.delete()
+        assert imported.add("tick").sequence == 0
+
+        run("people", "hold", "held")
+        held.add("tick")
+        with pytest.raises(Conflict, match="hold"):
+            held.delete()
+    assert run("audit", "verify", "--jobs", "1").code == 0
+
+
+def test_a_published_retry_of_a_forgotten_users_first_event_reaches_no_file(run, data):
+    event = SessionEvent(user="ida", session="order", type="sent", body={"to": "Quince Lane"}, expected=0)
+    with Memory(data, model="hashing") as memory, memory.publisher() as publisher:
+
+        def publish():
+            return publisher.outcome(publisher.publish(event, key="sent")).result
+
+        assert not publish().repeated
+        assert publish().repeated
+        memory.forget(user="ida")
+        assert publish().repeated
+        assert memory.events(user="ida") == []
+    assert not find_files(data, b"Quince")
+    assert run("audit", "verify", "--jobs", "1").code == 0

@@ -6,10 +6,13 @@ from datetime import UTC, datetime, timedelta
 
 from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool
+from pydantic import create_model
 
-from mnemolog import TurnEvent
+from mnemolog import SessionEvent, TurnEvent
 from mnemolog.client import NotFound, Waiting
 from mnemolog.client.importer import import_items, read_exports
+from mnemolog.client.publishing import _ClientConnection
+from mnemolog.domain.events import cloud_event
 from tests.support.laws import adapters
 from tests.support.laws.oracle import View
 from tests.support.laws.story import call_tool
@@ -267,6 +270,34 @@ def recorded_in_batch(story):
     _record(story, lambda session, event, key: session.add_many([event, {"type": "done"}], idempotency_key=key))
 
 
+def recorded_as_model(story):
+    """Publish an event whose body is a pydantic model. The text is a field's default, which must also be stored."""
+    thing = story.add_thing("event")
+    body = create_model("Note", text=(str, thing.text))()
+
+    def request():
+        event = SessionEvent(**story.name_owner(thing), session=thing.topic, type="noted", body=body)
+        story.publish(event, f"{story.user} {thing.label}")
+
+    _create_event(story, thing, request)
+
+
+def recorded_by_two_sources(story):
+    """Post two CloudEvents with the same id. Only the second source's event contains the story's words."""
+    thing = story.add_thing("event")
+    contents = {"agent/shop": {"type": "opened"}, "agent/support": {"type": "noted", "body": {"text": thing.text}}}
+
+    def request():
+        attributes = {"specversion": "1.0", "type": "events.add.v1", "id": f"{story.user} {thing.label}"}
+        target = story.name_owner(thing) | {"session": thing.topic}
+        events = [attributes | {"source": source, "data": target | content} for source, content in contents.items()]
+        # A publisher cannot set the source, so use its connection directly.
+        connection = _ClientConnection(story.memory._transport)
+        connection.post(json.dumps(events).encode(), cloud_event.BATCH, wait=60, user=True)
+
+    _create_event(story, thing, request)
+
+
 def _record(story, append):
     thing = story.add_thing("event")
 
@@ -275,6 +306,10 @@ def _record(story, append):
             session = story.me.session(thing.topic, agent=story.agent)
             append(session, {"type": "noted", "body": {"text": thing.text}}, f"{story.user} {thing.label}")
 
+    _create_event(story, thing, request)
+
+
+def _create_event(story, thing, request):
     story.create(thing, request)
     story.expect.has(thing.fact, View.EVENTS | View.STORE)
     story.expect.never(thing.fact, View.MODELS)

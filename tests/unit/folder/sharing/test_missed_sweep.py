@@ -14,7 +14,9 @@ from mnemolog.folder.sharing import missed_sweep
 from mnemolog.hooks import caller
 from mnemolog.process import clock
 from mnemolog.server.retention.catch_up import CatchUp
+from tests.support.clocks import pass_days
 from tests.support.files import read_files
+from tests.support.served_folder import serve_folder
 from tests.support.simulated_agents import OWNER, ClaudeCode
 
 pytestmark = pytest.mark.unit
@@ -157,3 +159,17 @@ def test_a_hook_stores_its_turn_and_gives_no_context(data, sweep, monkeypatch, r
     with Memory(data) as memory:
         texts = {message["content"] for message in memory.export(user=OWNER["user"])["messages"]}
     assert texts >= {QUESTION, "I do not know."}
+
+
+def test_a_folder_that_was_unused_for_a_year_is_swept_without_any_write(data, monkeypatch):
+    monkeypatch.setattr(missed_sweep, "CLOSING_SECONDS", 60)
+    for days in (365, 2):
+        pass_days(monkeypatch, days)
+        Memory(data).close()
+    assert not [name for name, content in read_files(data) if b"OLD7" in content]
+
+
+def test_a_server_stops_without_waiting_for_the_sweep(data, sweep):
+    with serve_folder(data):
+        assert sweep.is_blocked.wait(60), "the sweep did not start"
+    assert [name for name, content in read_files(data) if b"OLD7" in content], "the sweep finished"

@@ -6,6 +6,7 @@ import pytest
 
 from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
+from mnemolog.client import Waiting
 from tests.support.clocks import pass_days
 from tests.support.turns import call_tool
 
@@ -38,7 +39,8 @@ def test_an_echo_of_expired_sources_stands_unless_another_was_erased(memory, mon
     memory.set_retention(message_days=30, memory_days=30)
     assert main(["retention", "sweep"]) == 0
     assert not users[0].conversation("old").messages()
-    assert [turn.finish(ECHO).withdrawn for turn in turns] == [False, True]
+    assert not turns[0].finish(ECHO).withdrawn, "the sources of this answer only expired"
+    assert turns[1].finish(ECHO).withdrawn, "a source of this answer was erased"
 
 
 def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeypatch):
@@ -49,7 +51,8 @@ def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeyp
 
     pass_days(monkeypatch, 21)
     retry = chat.begin_turn("Refund order 7.", idempotency_key="17")
-    assert (retry.question.id, list(retry.calls)) == (turn.question.id, [])
+    assert retry.question.id == turn.question.id
+    assert list(retry.calls) == []
 
 
 def test_a_file_that_is_resumed_after_days_doubles_nothing_and_undoes_nothing(memory, monkeypatch, tmp_path, capsys):
@@ -71,4 +74,56 @@ def test_a_file_that_is_resumed_after_days_doubles_nothing_and_undoes_nothing(me
     assert publish(*lines, {"user": "ann", "text": "Cats"}) == 1
     assert "key-reused" in "".join(capsys.readouterr())
     assert {entry.text for entry in memory.list(user="ann")} == {"Bergen", "Tea", "Cats"}
-    assert (memory.count(user="ann"), memory.count(user="dan")) == (3, 0)
+    assert memory.count(user="ann") == 3
+    assert memory.count(user="dan") == 0
+
+
+def test_publishing_turns_again_after_days_restores_no_erased_message(memory, monkeypatch, tmp_path):
+    def publish(*texts):
+        turns = [
+            {"user": "bob", "conversation": "chat", "messages": [{"role": "user", "text": text}]} for text in texts
+        ]
+        file = tmp_path / "events.jsonl"
+        file.write_text("\n".join(json.dumps({"type": "conversations.add.v1", "data": data}) for data in turns))
+        main(["publish", str(file), "--tenant", "local"])
+
+    publish(SECRET, "Hello.")
+    memory.plan_erasure(user="bob", containing="48215").apply()
+
+    pass_days(monkeypatch, 3)
+    publish(SECRET, "Hello.", "Goodbye.")
+    assert [message.text for message in memory.conversation("chat", user="bob").messages()] == ["Hello.", "Goodbye."]
+
+
+class Crash(BaseException):
+    """Ends a turn like a killed process, without storing the tool's result."""
+
+
+@pytest.mark.parametrize("interruption", [Crash, Waiting])
+def test_a_tool_that_is_resumed_after_weeks_gets_the_same_idempotency_key(memory, monkeypatch, interruption):
+    keys = []
+
+    def refund(idempotency_key):
+        keys.append(idempotency_key)
+        if len(keys) == 1:
+            raise interruption
+        return "Paid."
+
+    def ask_model(_turn):
+        call = {"id": "c1", "type": "function", "function": {"name": "refund", "arguments": "{}"}}
+        choice = {"message": {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"}
+        return "Done." if keys else {"choices": [choice]}
+
+    chat = memory.conversation("shop", user="ann")
+    turn = chat.begin_turn("Refund order 7.", idempotency_key="17")
+    with pytest.raises(interruption):
+        turn.run(ask_model, [refund])
+
+    for days in (21, 3):
+        pass_days(monkeypatch, days)
+        if interruption is Waiting:
+            resumed = chat.regenerate(turn.question.id, idempotency_key=keys[0])
+        else:
+            resumed = chat.begin_turn("Refund order 7.", idempotency_key="17")
+        resumed.run(ask_model, [refund])
+    assert keys == [keys[0]] * 2, "expected the interrupted call and one retry with the same key"
