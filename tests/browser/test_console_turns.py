@@ -35,19 +35,19 @@ def read_calls(tab):
     return tab.eval(f"[...document.querySelectorAll('.call')].map({read})")
 
 
-def use(call_id, name, **arguments):
+def tool_use(call_id, name, **arguments):
     return {"type": "tool_use", "id": call_id, "name": name, "input": arguments}
 
 
 def test_each_call_has_its_arguments_and_its_own_result(tab, memory):
-    talk = memory.conversation("order", user="ann")
-    turn = talk.begin_turn("Where are my parcels?")
-    calls = [use("a", "track", id=2**60 + 1), use("b", "track", id=MARKUP), use("c", MARKUP)]
+    chat = memory.conversation("order", user="ann")
+    turn = chat.begin_turn("Where are my parcels?")
+    calls = [tool_use("a", "track", id=2**60 + 1), tool_use("b", "track", id=MARKUP), tool_use("c", MARKUP)]
     turn.finish([{"type": "text", "text": "Let me look."}, *calls])
-    talk.add_results(turn, {"b": f"Lost {MARKUP}", "a": "In Oslo"})
+    chat.add_results(turn, {"b": f"Lost {MARKUP}", "a": "In Oslo"})
     turn.finish({"role": "assistant", "tool_calls": [{"function": {"name": "read_log", "arguments": {}}}]})
     log = "Scanned. " * 200 + "The end."
-    talk.add_results(turn, {"read_log": log})
+    chat.add_results(turn, {"read_log": log})
     turn.finish("One is in Oslo.")
     visit(tab, "talk/ann/assistant/order")
     assert "The end." not in tab.text()
@@ -70,33 +70,34 @@ def test_each_call_has_its_arguments_and_its_own_result(tab, memory):
     tab.until("document.querySelector('dialog')?.textContent.includes('In Oslo')")
 
 
-def test_an_answer_stands_under_its_question_and_a_question_is_pending_until_a_reply(tab, memory):
-    talk = memory.conversation("guarded", user="bea")
-    first = talk.begin_turn("First?").finish("Old.")
-    talk.begin_turn("Stopped?", pending=True)
-    talk.begin_turn("Passed?", pending=True).finish("Yes.")
-    talk.regenerate(first.id).finish("New.")
+def test_an_answer_is_shown_under_its_question_and_a_question_is_pending_until_a_reply(tab, memory):
+    chat = memory.conversation("guarded", user="bea")
+    first = chat.begin_turn("First?").finish("Old.")
+    chat.begin_turn("Stopped?", pending=True)
+    chat.begin_turn("Passed?", pending=True).finish("Yes.")
+    chat.regenerate(first.id).finish("New.")
     visit(tab, "talk/bea/assistant/guarded")
     assert read_texts(tab, ".bubble") == ["First?", "New.", "Stopped?", "Passed?", "Yes."]
-    assert (read_texts(tab, ".pending .bubble"), read_texts(tab, ".talk .chip")) == (["Stopped?"], ["pending"])
+    assert read_texts(tab, ".pending .bubble") == ["Stopped?"]
+    assert read_texts(tab, ".talk .chip") == ["pending"]
     tab.click("Why did it say that?", ".turn:last-child button")
     tab.see("Earlier in this chat")
     assert read_texts(tab, ".earlier a") == ["First?"]  # The new answer came later, and no model saw the stopped one.
 
 
 def test_a_later_message_accepts_a_pending_question(tab, memory):
-    talk = memory.conversation("interrupted", user="bea")
-    talk.add("user", "Interrupted?", metadata={"mnemolog.pending": "a"})
-    talk.add("user", "Stopped?", metadata={"mnemolog.pending": "b", "mnemolog.accepts": "a"})
+    chat = memory.conversation("interrupted", user="bea")
+    chat.add("user", "Interrupted?", metadata={"mnemolog.pending": "a"})
+    chat.add("user", "Stopped?", metadata={"mnemolog.pending": "b", "mnemolog.accepts": "a"})
     visit(tab, "talk/bea/assistant/interrupted")
     assert read_texts(tab, ".pending .bubble") == ["Stopped?"]
 
 
 def test_why_shows_the_opening_and_the_end_of_a_long_chat(tab, memory):
-    talk = memory.conversation("trip", user="cem")
+    chat = memory.conversation("trip", user="cem")
     texts = [f"Message {number} {MARKUP}" for number in range(20)]
-    talk.add_many([{"role": ("user", "assistant")[number % 2], "text": text} for number, text in enumerate(texts)])
-    talk.begin_turn("Write the itinerary.").finish("Day one.")
+    chat.add_many([{"role": ("user", "assistant")[number % 2], "text": text} for number, text in enumerate(texts)])
+    chat.begin_turn("Write the itinerary.").finish("Day one.")
     visit(tab, "talk/cem/assistant/trip")
     tab.click("Why did it say that?", ".turn:last-child button")
     tab.see("8 more messages")
@@ -117,7 +118,8 @@ def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, 
         return read_texts(tab, "aside pre")[0]
 
     shown = ask("person/dora")
-    assert ("allergic to peanuts" in shown, "satay once" in shown) == (True, True)
+    assert "allergic to peanuts" in shown
+    assert "satay once" in shown
     assert "satay once" not in ask("talk/dora/assistant/dinner")
     visit(tab, "person/dora/assistant/reads")
     tab.see("inspection")
@@ -128,10 +130,10 @@ def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, 
 
 
 def test_the_log_shows_roles_and_tool_calls(tab, memory):
-    talk = memory.conversation("weather", user="logan")
-    turn = talk.begin_turn("Will it rain?")
-    turn.finish([use("a", "forecast", town=MARKUP)])
-    talk.add_results(turn, {"a": "Dry"})
+    chat = memory.conversation("weather", user="logan")
+    turn = chat.begin_turn("Will it rain?")
+    turn.finish([tool_use("a", "forecast", town=MARKUP)])
+    chat.add_results(turn, {"a": "Dry"})
     turn.finish("No.")
 
     visit(tab, "log?q=logan")

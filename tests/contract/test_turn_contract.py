@@ -89,7 +89,8 @@ def test_tool_loop(chat, script):
     assert {reply.question for reply in replies} == {question.id}
     assert "ZX81" in replies[1].text
     recalled = recall(chat, "Has the parcel, consignment ZX81, left Bergen?")
-    assert ("on its way" in recalled, "ZX81" in recalled) == (True, False)
+    assert "on its way" in recalled
+    assert "ZX81" not in recalled
 
 
 def test_two_messages(chat, script):
@@ -108,7 +109,8 @@ def test_blocked_question(chat, script):
     script.replies += ["I do not know the account."]
     chat.ask(REFUNDS)
     recalled = recall(chat, REFUNDS)
-    assert ("do not know" in recalled, "XX6666" in recalled) == (True, False)
+    assert "do not know" in recalled
+    assert "XX6666" not in recalled
 
 
 def test_retry(chat, script):
@@ -182,8 +184,8 @@ def test_recalled_text_erased_during_a_run(chat, script):
     assert "XX6666" not in recall(chat, REFUNDS)
 
 
-def check_late_answer(chat, script, take_back):
-    script.replies += ["Hello.", lambda: take_back() and "It goes to Ulmenweg."]
+def check_late_answer(chat, script, remove):
+    script.replies += ["Hello.", lambda: remove() and "It goes to Ulmenweg."]
     chat.ask("Good morning.")
     chat.ask("Send my parcel to Ulmenweg.")
     assert "Ulmenweg" not in str(list_live_texts(chat))
@@ -199,10 +201,10 @@ def test_question_edited_during_a_run(chat, script):
     """An answer is withdrawn if another program edits the question during the run."""
 
     def edit():
-        talk = open_conversation(chat)
-        question = talk.messages()[-1]
+        conversation = open_conversation(chat)
+        question = conversation.messages()[-1]
         assert question.role == "user"
-        return talk.begin_turn("Send it to Lindenplatz.", edits=question.id).finish("To Lindenplatz.")
+        return conversation.begin_turn("Send it to Lindenplatz.", edits=question.id).finish("To Lindenplatz.")
 
     check_late_answer(chat, script, edit)
     assert list_live_texts(chat) == ["Good morning.", "Hello.", "Send it to Lindenplatz.", "To Lindenplatz."]
@@ -219,10 +221,10 @@ def test_erasure_before_a_resent_history(chat, script):
     assert "XX6666" not in str(chat.memory.export(user=chat.user))
 
 
-def check_hidden(chat, script, take_back):
+def check_hidden(chat, script, remove):
     script.replies += [CALL, ECHO, "I do not know."]
     chat.ask(LIE)
-    take_back()
+    remove()
     chat.ask(REFUNDS)
     assert "XX6666" not in script.requests[-1]
     assert list_live_texts(chat)[-2:] == [REFUNDS, "I do not know."]

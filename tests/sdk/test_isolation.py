@@ -24,13 +24,13 @@ MESSAGE = {"agentID": "a", "invokerID": "i", "messageGroup": "g", "role": "USER"
 SEARCH = {"agentID": "a", "invokerID": "i", "query": "Where is the treasure?", "threshold": 0.0, "top": 50}
 DELETE = "memory.delete-memory.v1"
 AUDITOR = ("--role", "auditor", "--role", "admin")
-OWN = {"/", "/oauth/token", "/health/live", "/health/ready", "/openapi.json", "/docs", "/metrics"}
-OWN |= {"/.well-known/oauth-protected-resource/mcp"}
+PUBLIC_PATHS = {"/", "/oauth/token", "/health/live", "/health/ready", "/openapi.json", "/docs", "/metrics"}
+PUBLIC_PATHS |= {"/.well-known/oauth-protected-resource/mcp"}
 """Paths that hold nobody's data."""
 
 
 class Party(NamedTuple):
-    """Somebody with both kinds of credentials."""
+    """A caller with credentials for both APIs."""
 
     v1: Http
     v2: Http
@@ -46,8 +46,8 @@ def _party(server: Server, oauth: str, api: str) -> Iterator[Party]:
         yield Party(v1, v2)
 
 
-def _owned(owner: Party) -> dict[str, str]:
-    """Make one of everything with keys that anyone might choose; return the values of the routes' parameters."""
+def _create_data(owner: Party) -> dict[str, str]:
+    """Create one record of each kind, and return the values for the routes' path parameters."""
     space = owner.v2.post("/api/v2/memory/new/", {"deduplicationKey": "key", "description": "oak"}).json()
     sessions = f"/api/v2/memory/{space['memorySpaceId']}/sessions/"
     session = owner.v2.post(
@@ -76,7 +76,7 @@ def _path(route: str, ids: dict[str, str]) -> str:
     return route.format(**named)
 
 
-def _state(party: Party, ids: dict[str, str]) -> list[Any]:
+def _read_state(party: Party, ids: dict[str, str]) -> list[Any]:
     """Read everything that a party has."""
     space = f"/api/v2/memory/{ids['space']}/"
     session = f"{space}sessions/{ids['session']}/"
@@ -150,12 +150,12 @@ def _operations(party: Party) -> list[tuple[str, str, Any]]:
 def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party, Party]) -> None:
     """Every route with an id returns the same 404 for both, and changes nothing."""
     owner, stranger = parties
-    ids = _owned(owner)
-    before = _state(owner, ids)
-    never = {name: name if name == "sequence" else _like(value) for name, value in ids.items()} | {"sequence": "0"}
+    ids = _create_data(owner)
+    before = _read_state(owner, ids)
+    unknown_ids = {name: _make_unknown_id(value) for name, value in ids.items()} | {"sequence": "0"}
     tried = 0
     for method, route, body in _operations(owner):
-        if "{" not in route or "{name}" in route:  # names are anybody's to choose: see `_remembers`
+        if "{" not in route or "{name}" in route:  # Any caller can use any name: see `_check_memories`.
             continue
         if route == "/people/{user}/import":  # It adds a person of any name: see `test_foreign_credentials`.
             continue
@@ -163,30 +163,33 @@ def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party,
         if (method, route) == ("DELETE", "/events/{sequence}"):
             query = "?user=i&session=g"
         foreign = stranger.send(method, _path(route, ids) + query, body)
-        unknown = stranger.send(method, _path(route, never) + query, body)
+        unknown = stranger.send(method, _path(route, unknown_ids) + query, body)
         assert (foreign.status_code, unknown.status_code) == (404, 404), (method, route)
         assert foreign.json() == unknown.json(), (method, route)
         assert set(foreign.headers) == set(unknown.headers), (method, route)
         tried += 1
     assert tried >= 16
-    assert _state(owner, ids) == before
+    assert _read_state(owner, ids) == before
 
 
-def _like(identifier: str) -> str:
-    """Return an id of the same form and the same place that nobody has."""
+def _make_unknown_id(identifier: str) -> str:
+    """Return an unused id with the same format and slot."""
     return identifier[:-6] + uuid.uuid4().hex[:6]
 
 
 def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[Party, Party], tenant: str) -> None:
     """This covers lists, counts, filters, searches, the policy, and equal keys."""
     owner, stranger = parties
-    ids = _owned(owner)
-    before = _state(owner, ids)
-    routes = {(method, route) for method, route, _ in _operations(owner) if "{" not in route and route not in OWN}
+    ids = _create_data(owner)
+    before = _read_state(owner, ids)
+    routes = {
+        (method, route) for method, route, _ in _operations(owner) if "{" not in route and route not in PUBLIC_PATHS
+    }
     for path in ("/v1/memories", "/v1/messages"):
         for query in ("", "?$count=true", "?$top=0&$count=true", "?$filter=agentID eq 'a' and contains(content, 'tr')"):
             found = stranger.v1.get(path + query).json()
-            assert (found["value"], found.get("@odata.count", 0)) == ([], 0), path + query
+            assert found["value"] == [], path + query
+            assert found.get("@odata.count", 0) == 0, path + query
         routes.remove(("GET", path))
     assert stranger.v1.post("/v1/memories/search", SEARCH).json() == {"value": []}
     routes.remove(("POST", "/v1/memories/search"))
@@ -194,8 +197,8 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
     assert (policy["messageDays"], policy["createTimestamp"]) == (None, None)
     assert stranger.v1.patch("/v1/admin/retentionConfig", {"messageDays": 5}).status_code == 200
     routes -= {("GET", "/v1/admin/retentionConfig"), ("PATCH", "/v1/admin/retentionConfig")}
-    routes -= _audits(stranger, ids, tenant) | _oversees(stranger, ids)
-    routes -= _forgets(stranger, ids) | _publishes(stranger, ids)
+    routes -= _check_audits(stranger, ids, tenant) | _check_overviews(stranger, ids)
+    routes -= _check_erasure(stranger, ids) | _check_publishing(stranger, ids)
     for query in ("", "?deduplicationKey=key"):
         assert stranger.v2.get(f"/api/v2/memory/{query}").json()["total"] == 0
     mine = stranger.v2.post("/api/v2/memory/new/", {"deduplicationKey": "key"})
@@ -204,10 +207,10 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
     routes -= {("GET", "/api/v2/memory/"), ("POST", "/api/v2/memory/new/")}
     assert "i" not in {person["user"] for person in stranger.v1.get("/people").json()["items"]}
     routes.remove(("GET", "/people"))
-    routes -= _recalls(owner, stranger) | _remembers(stranger)
+    routes -= _check_recall(owner, stranger) | _check_memories(stranger)
     for path, body in (("/v1/memories", MEMORY), ("/v1/messages", MESSAGE)):
-        made = stranger.v1.post(path, {**body, "content": "mine"}).json()
-        assert [item["id"] for item in stranger.v1.get(path).json()["value"]] == [made["id"]]
+        created = stranger.v1.post(path, {**body, "content": "mine"}).json()
+        assert [item["id"] for item in stranger.v1.get(path).json()["value"]] == [created["id"]]
         routes.remove(("POST", path))
     assert stranger.v1.get("/sessions?user=i").json()["items"] == []
     for query in ("", "user=i", "type=found", "agent=assistant", "user=i&session=g"):
@@ -217,19 +220,19 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
     assert stranger.v1.post("/events/batch", batch).json()["items"][0]["sequence"] == 1
     routes -= {("GET", "/sessions"), ("GET", "/events"), ("POST", "/events"), ("POST", "/events/batch")}
     tool = {"name": "list_memories", "arguments": {}}
-    spoken = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool}
-    listed = stranger.v1.post("/mcp?user=i&agent=a", spoken).json()["result"]["structuredContent"]
+    tool_call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool}
+    listed = stranger.v1.post("/mcp?user=i&agent=a", tool_call).json()["result"]["structuredContent"]
     assert {one["text"] for one in listed["memories"]} <= {"mine"}
     routes.remove(("POST", "/mcp"))
     routes -= {("POST", "/openai/v1/chat/completions"), ("GET", "/openai/v1/models")}  # see test_chat_route.py
     assert routes == {("GET", "/api/v2/version/")}, "a new route must be tried here"
-    assert _state(owner, ids) == before
+    assert _read_state(owner, ids) == before
 
 
-def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
+def _check_recall(owner: Party, stranger: Party) -> set[tuple[str, str]]:
     """Recall and undo: a request that shows the owner their message shows a stranger nothing, and undoes nothing."""
-    whose = {"agent": "a", "user": "i"}
-    question, chat = whose | {"query": "treasure"}, whose | {"conversation": "g"}
+    scope = {"agent": "a", "user": "i"}
+    question, chat = scope | {"query": "treasure"}, scope | {"conversation": "g"}
     reads = {"/messages/search": question, "/context": question, "/undo/preview": chat}
     undone = stranger.v1.post("/undo", chat | {"until": datetime.now(UTC).isoformat()})
     assert undone.json()["changes"] == []
@@ -237,7 +240,7 @@ def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
         field = "items" if body is question else "changes"
         assert owner.v1.post(path, body).json()[field], path
         assert stranger.v1.post(path, body).json()[field] == [], path
-    assert owner.v1.post("/index", whose).json()["total"] > stranger.v1.post("/index", whose).json()["total"]
+    assert owner.v1.post("/index", scope).json()["total"] > stranger.v1.post("/index", scope).json()["total"]
     secret = {"user": "i", "containing": "treasure"}
     ids = [item["id"] for item in owner.v1.post("/forget/preview", secret).json()["items"]]
     assert ids
@@ -246,50 +249,50 @@ def _recalls(owner: Party, stranger: Party) -> set[tuple[str, str]]:
     return {("POST", path) for path in (*reads, "/index", "/undo", "/forget/preview", "/forget")}
 
 
-def _remembers(stranger: Party) -> set[tuple[str, str]]:
-    """Memories of the native API: a list and a search of his own, and a key that is free for him."""
+def _check_memories(stranger: Party) -> set[tuple[str, str]]:
+    """Check that the stranger finds none of the owner's memories, and can use the same key."""
     assert stranger.v1.get("/memories").json() == {"items": [], "next": None}
-    asked = {"agent": "a", "user": "i", "query": "Where is the treasure?"}
-    assert stranger.v1.post("/memories/search", asked).json() == {"items": [], "missing": 0}
+    search = {"agent": "a", "user": "i", "query": "Where is the treasure?"}
+    assert stranger.v1.post("/memories/search", search).json() == {"items": [], "missing": 0}
     new = {"agent": "a", "user": "i", "text": "mine", "key": "key", "expected": 0}
     mine = stranger.v1.post("/memories", new)
     assert mine.status_code == 201
     assert stranger.v1.delete(f"/memories/{mine.json()['id']}").status_code == 204
     (mine,) = stranger.v1.post("/memories/batch", {"memories": [new]}).json()["items"]
     assert stranger.v1.delete(f"/memories/{mine['id']}").status_code == 204
-    talk = "/conversations/g/messages?agent=a&user=i"
-    assert stranger.v1.get(talk).json()["items"] == []
+    messages_path = "/conversations/g/messages?agent=a&user=i"
+    assert stranger.v1.get(messages_path).json()["items"] == []
     assert stranger.v1.get("/conversations?agent=a&user=i").json()["items"] == []
     assert stranger.v1.get("/memories/count").json() == {"count": 0}
     listed = {("GET", "/memories"), ("GET", "/memories/count"), ("POST", "/memories/search"), ("GET", "/conversations")}
     return {*listed, ("POST", "/memories"), ("POST", "/memories/batch")}
 
 
-def _audits(stranger: Party, ids: dict[str, str], tenant: str) -> set[tuple[str, str]]:
-    """An auditor sees of another tenant's past what he sees of something that never was."""
+def _check_audits(stranger: Party, ids: dict[str, str], tenant: str) -> set[tuple[str, str]]:
+    """Check that audits treat another tenant's ids like unknown ids."""
     moment = "asOf=2100-01-01T00:00:00Z"
     for path in ("/audit/history?", f"/audit/state?{moment}&"):
         for identifier in (ids["memory"], ids["message"]):
-            unknown = _like(identifier)
-            answers = [stranger.v1.get(f"{path}stream={one}") for one in (identifier, unknown)]
-            assert answers[0].status_code == answers[1].status_code
-            assert answers[0].text.replace(identifier, unknown) == answers[1].text
-        answers = [stranger.v1.get(f"{path}agentID={agent}&invokerID=i") for agent in ("a", "never")]
-        assert answers[0].text.replace('"a"', '"never"') == answers[1].text
+            unknown = _make_unknown_id(identifier)
+            responses = [stranger.v1.get(f"{path}stream={one}") for one in (identifier, unknown)]
+            assert responses[0].status_code == responses[1].status_code
+            assert responses[0].text.replace(identifier, unknown) == responses[1].text
+        responses = [stranger.v1.get(f"{path}agentID={agent}&invokerID=i") for agent in ("a", "never")]
+        assert responses[0].text.replace('"a"', '"never"') == responses[1].text
     past = {"agentID": "a", "invokerID": "i", "query": "treasure", "asOf": "2100-01-01T00:00:00Z", "threshold": 0.0}
     assert "oak" not in stranger.v1.post("/audit/search", past).text
     assert "oak" not in stranger.v1.get("/audit/replay?user=i").text
     usage = stranger.v1.get("/audit/usage?limit=10000")
     tenants = {record["tenant"] for record in usage.json()["records"]}
     assert len(tenants) <= 1
-    if tenants != {tenant}:  # whoever audits the tenant of the space itself may know what was read of it
+    if tenants != {tenant}:  # An auditor of the space's own tenant may see its usage records.
         assert ids["session"] not in usage.text
         assert ids["space"] not in usage.text
     return {("POST", "/audit/search"), *(("GET", f"/audit/{name}") for name in ("history", "state", "replay", "usage"))}
 
 
-def _oversees(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
-    """Neither the feed nor the overviews tell an auditor of another tenant's data."""
+def _check_overviews(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
+    """Check that the feed and the overviews omit other tenants' data."""
     paths = {f"/audit/{name}" for name in ("changes", "overview", "erasures", "principals")}
     for path in paths:
         shown = stranger.v1.get(path)
@@ -298,19 +301,19 @@ def _oversees(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
     return {("GET", path) for path in paths}
 
 
-def _forgets(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
-    """Who may erase all that is his counts and erases nothing of another tenant."""
+def _check_erasure(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
+    """Check that an admin can neither count nor erase another tenant's data."""
     counted = stranger.v1.post("/v1/admin/retentionConfig/preview", {"messageDays": 0, "memoryDays": 0}).json()
     assert {value for name, value in counted.items() if name != "asOf"} == {0}
     for kind in ("memory", "message"):
-        bodies = [{"kind": kind, "id": one} for one in (ids[kind], _like(ids[kind]))]
-        answers = [stranger.v1.post("/v1/admin/erasures", body) for body in bodies]
-        assert [answer.status_code for answer in answers] == [404, 404]
-        assert answers[0].json() == answers[1].json()
+        bodies = [{"kind": kind, "id": one} for one in (ids[kind], _make_unknown_id(ids[kind]))]
+        responses = [stranger.v1.post("/v1/admin/erasures", body) for body in bodies]
+        assert [response.status_code for response in responses] == [404, 404]
+        assert responses[0].json() == responses[1].json()
     owners = [{"kind": "owner", "agentID": agent, "invokerID": "i"} for agent in ("a", "never")]
-    answers = [stranger.v1.post("/v1/admin/erasures", owner) for owner in owners]
-    assert [answer.status_code for answer in answers] == [404, 404]
-    assert answers[0].json() == answers[1].json()
+    responses = [stranger.v1.post("/v1/admin/erasures", owner) for owner in owners]
+    assert [response.status_code for response in responses] == [404, 404]
+    assert responses[0].json() == responses[1].json()
     previews = [stranger.v1.post("/v1/admin/erasures/preview", owner).json() for owner in owners]
     previews += [stranger.v1.post("/v1/admin/erasures/preview", {"kind": "memory", "id": ids["memory"]}).json()]
     assert {preview.get(what, 0) for preview in previews for what in ("memories", "messages", "spaces")} == {0}
@@ -318,10 +321,10 @@ def _forgets(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
     return {("POST", route) for route in routes}
 
 
-def _publishes(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
-    """A published command about another tenant's memory is rejected as one about a memory that never was."""
+def _check_publishing(stranger: Party, ids: dict[str, str]) -> set[tuple[str, str]]:
+    """Check that a command gets the same rejection for another tenant's memory as for an unknown memory."""
     found = []
-    for number, identifier in enumerate((ids["memory"], _like(ids["memory"]))):
+    for number, identifier in enumerate((ids["memory"], _make_unknown_id(ids["memory"]))):
         data = {"target": {"memory": identifier}, "parts": []}
         event = {
             "specversion": "1.0",
@@ -352,8 +355,8 @@ def test_guarantee_8_idempotency_keys_are_scoped_to_their_caller(parties: tuple[
 def test_guarantee_8_a_session_is_not_found_through_a_foreign_space(parties: tuple[Party, Party]) -> None:
     """A stranger's own session is not found through the owner's space, nor the owner's through the stranger's."""
     owner, stranger = parties
-    ids = _owned(owner)
-    theirs = _owned(stranger)
+    ids = _create_data(owner)
+    theirs = _create_data(stranger)
     for space, session in ((ids["space"], theirs["session"]), (theirs["space"], ids["session"])):
         for party in (owner, stranger):
             where = f"/api/v2/memory/{space}/sessions/{session}/"

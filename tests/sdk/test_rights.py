@@ -1,6 +1,6 @@
-"""Who may do what inside a tenant: each right on each route, and two persons who know nothing of each other.
+"""Authorization within a tenant: each right on each route, and the isolation of users.
 
-The routes come from the server's own document, which says for each what docs/reference/routes.md is made from.
+The routes come from the server's OpenAPI document, which lists the same rights as docs/reference/routes.md.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ RIGHTS: tuple[Right, ...] = get_args(Right)
 TENANT = {"kind": "tenant"}
 POLICY = {"specversion": "1.0", "id": "p", "source": "x", "type": "policy.set-retention.v1"}
 POLICY |= {"data": {"target": {}, "parts": [{"memory_days": 400}]}}
-OTHERWISE: Mapping[tuple[str, str], Any] = {
+BODY_OVERRIDES: Mapping[tuple[str, str], Any] = {
     ("eraser", "/v1/admin/erasures"): TENANT,
     ("eraser", "/v1/admin/erasures/preview"): TENANT,
     ("admin", "/commands"): POLICY,
 }
-"""What a right is there for, where the document's example is another one's."""
+"""Request bodies for the cases in which the OpenAPI example needs a different right."""
 
 
 @contextlib.contextmanager
-def holder(server: Server, tenant: str, right: str, user: str = "ada") -> Iterator[Http]:
-    """Return who has one right and no other; a person is `ada`, as in the document's examples."""
-    of = ("--user", user) if right == "person" else ("--role", right)
-    token = server.operate("tokens", "create", "--tenant", tenant, *of)["token"]
+def connect_with_right(server: Server, tenant: str, right: str, user: str = "ada") -> Iterator[Http]:
+    """Yield a client with exactly one right. The default user matches the OpenAPI examples."""
+    options = ("--user", user) if right == "person" else ("--role", right)
+    token = server.operate("tokens", "create", "--tenant", tenant, *options)["token"]
     with Http(server.url, {"Authorization": f"Bearer {token}"}) as http:
         yield http
 
 
-def asked(http: Http) -> Iterator[tuple[str, str, dict[str, Any], Any, dict[str, str]]]:
-    """Yield method, path, description, example and headers of every operation that wants to know who asks."""
+def list_protected_operations(http: Http) -> Iterator[tuple[str, str, dict[str, Any], Any, dict[str, str]]]:
+    """Yield the method, path, description, example and headers of each operation that requires authentication."""
     for path, methods in http.get("/openapi.json").json()["paths"].items():
         for method, operation in methods.items():
             if "security" in operation:
@@ -56,29 +56,29 @@ def test_guarantee_8_each_right_allows_exactly_its_documented_routes(
     right: Right, small_server: Server, tenant: str
 ) -> None:
     """A forbidden route is 403. The ids are made up, so an allowed route is usually 404."""
-    nothing = make_id(0, 0, bytes(32), 0)
-    refused, opened = [], []
-    with holder(small_server, tenant, right) as http:
-        for method, path, operation, example, headers in asked(http):
+    unknown_id = make_id(0, 0, bytes(32), 0)
+    refused, allowed = [], []
+    with connect_with_right(small_server, tenant, right) as http:
+        for method, path, operation, example, headers in list_protected_operations(http):
             rights = operation["x-mnemolog-rights"]
-            where = path.replace("{sequence}", "0").replace("{user}", "ada")
-            where = re.sub(r"{\w+}", nothing, where)
-            body = OTHERWISE.get((right, path), example)
-            status = http.send(method, where, body, headers=headers).status_code
+            url = path.replace("{sequence}", "0").replace("{user}", "ada")
+            url = re.sub(r"{\w+}", unknown_id, url)
+            body = BODY_OVERRIDES.get((right, path), example)
+            status = http.send(method, url, body, headers=headers).status_code
             assert status != 401, (method, path)
-            (opened if not rights or right in rights else refused).append((method, path, status))
-    assert [one for one in opened if one[2] == 403] == []
-    assert [one for one in refused if one[2] != 403] == []
-    assert opened
+            (allowed if not rights or right in rights else refused).append((method, path, status))
+    assert [result for result in allowed if result[2] == 403] == []
+    assert [result for result in refused if result[2] != 403] == []
+    assert allowed
     assert refused
 
 
-def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_server: Server, tenant: str) -> None:
+def test_guarantee_8_two_users_of_a_tenant_cannot_see_each_others_data(small_server: Server, tenant: str) -> None:
     """No API shows a user the other's data, in lists, counts, reads or searches. A program sees both."""
     with (
-        holder(small_server, tenant, "person", "ann") as ann,
-        holder(small_server, tenant, "person", "bob") as bob,
-        holder(small_server, tenant, "program") as program,
+        connect_with_right(small_server, tenant, "person", "ann") as ann,
+        connect_with_right(small_server, tenant, "person", "bob") as bob,
+        connect_with_right(small_server, tenant, "program") as program,
     ):
         text = {"agentID": "a", "invokerID": "ann", "content": "The treasure is under the oak"}
         memory = ann.post("/v1/memories", text).json()["id"]
@@ -89,33 +89,33 @@ def test_guarantee_8_two_persons_of_a_tenant_know_nothing_of_each_other(small_se
         ann.post(f"/api/v2/memory/{space}/sessions/{session}/events/", event)
         assert ann.post("/events", {"session": "g", "type": "found", "body": event["body"]}).is_success
         ids = {"space": space, "session": session, "sequence": "0", "key": "none", "user": "ann", "name": "none"}
-        for method, path, operation, example, headers in asked(bob):
+        for method, path, operation, example, headers in list_protected_operations(bob):
             if "person" not in operation["x-mnemolog-rights"]:
                 continue
-            named = path.format(**ids, id=message if "messages" in path else memory)
+            url = path.format(**ids, id=message if "messages" in path else memory)
             if (method, path) == ("DELETE", "/messages/{id}"):
-                named += "?conversation=g&agent=a"
+                url += "?conversation=g&agent=a"
             if (method, path) == ("DELETE", "/events/{sequence}"):
-                named += "?session=g"
+                url += "?session=g"
             if "{" in path:
-                answer = bob.send(method, named, example, headers=headers)
-                own = "{name}" in path  # everybody may use any name for a conversation of his own
-                assert own or answer.status_code in {403, 404}, (method, path)
-                assert "oak" not in answer.text
+                response = bob.send(method, url, example, headers=headers)
+                is_by_name = "{name}" in path  # Each user has their own conversation names.
+                assert is_by_name or response.status_code in {403, 404}, (method, path)
+                assert "oak" not in response.text
         for path in ("/memories", "/sessions", "/events", "/conversations/none/messages"):
-            answer = bob.get(f"{path}?user=ann")
-            assert answer.status_code in {403, 404} or answer.json()["items"] == []
+            response = bob.get(f"{path}?user=ann")
+            assert response.status_code in {403, 404} or response.json()["items"] == []
         search = {"agentID": "a", "invokerID": "ann", "query": "The treasure", "threshold": 0.0}
-        for who, count in ((ann, 1), (bob, 0), (program, 1)):
+        for client, count in ((ann, 1), (bob, 0), (program, 1)):
             for query in ("", "type=found", "agent=assistant"):
-                assert len(who.get(f"/events?{query}").json()["items"]) == count, query
+                assert len(client.get(f"/events?{query}").json()["items"]) == count, query
             for query in ("", "&$filter=invokerID eq 'ann'", "&$filter=agentID eq 'a'"):
                 for kind in ("memories", "messages"):
-                    assert who.get(f"/v1/{kind}?$count=true{query}").json()["@odata.count"] == count
-            assert len(who.post("/v1/memories/search", search).json()["value"]) == count
-            assert who.get("/api/v2/memory/").json()["total"] == 2 * count  # one is for named sessions
+                    assert client.get(f"/v1/{kind}?$count=true{query}").json()["@odata.count"] == count
+            assert len(client.post("/v1/memories/search", search).json()["value"]) == count
+            assert client.get("/api/v2/memory/").json()["total"] == 2 * count  # one is for named sessions
             owner = {"kind": "owner", "agentID": "a", "invokerID": "ann"}
-            assert (who.post("/v1/admin/erasures/preview", owner).status_code == 200) is (count == 1)
+            assert (client.post("/v1/admin/erasures/preview", owner).status_code == 200) is (count == 1)
         assert bob.post("/v1/memories", text).status_code == 403
         assert program.delete(f"/v1/memories({memory})").status_code == 204
         assert ann.get(f"/v1/memories({memory})").status_code == 404

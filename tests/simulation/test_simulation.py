@@ -1,6 +1,6 @@
 """Hundreds of seeded worlds of crashes, duplicates, zombies, erasures and compaction on the real core.
 
-Each world lives once, and every guarantee asks it its own question. A failure names its seed:
+Each world is simulated once, and each test checks one invariant on the result. A failure prints its seed:
 
     make simulate ARGS="--seed 17"          that world again, and nothing else
     make simulate                           20,000 of them
@@ -28,140 +28,135 @@ from tests.support.simulation.world import World
 
 pytestmark = pytest.mark.simulation
 
-MOMENTS = 70
-ON_FILES = 40
-"""Of so many worlds one lives on the embedded runtime's SQLite file, which costs as much as dozens in memory."""
+STEPS = 70
+SQLITE_INTERVAL = 40
+"""One world in this many runs on SQLite, which is dozens of times slower than memory."""
 
 
 @cache
-def verdicts(seeds: range) -> dict[str, list[str]]:
-    """Live the worlds of these seeds; return what each question found wrong."""
-    wrong: dict[str, list[str]] = defaultdict(list)
+def collect_failures(seeds: range) -> dict[str, list[str]]:
+    """Simulate a world for each seed, and return the failures by invariant."""
+    failures: dict[str, list[str]] = defaultdict(list)
     for seed in seeds:
-        asyncio.run(_lived(seed, wrong))
-    return wrong
+        asyncio.run(_simulate(seed, failures))
+    return failures
 
 
-async def _lived(seed: int, wrong: dict[str, list[str]]) -> None:
+async def _simulate(seed: int, failures: dict[str, list[str]]) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        world = World(seed, Path(folder) if seed % ON_FILES == 0 else None)
+        world = World(seed, Path(folder) if seed % SQLITE_INTERVAL == 0 else None)
         try:
-            await world.live(MOMENTS)
-        except Exception:  # noqa: BLE001 -- a world that ends early fails every question
-            for question in QUESTIONS:
-                wrong[question].append(_named(seed))
+            await world.live(STEPS)
+        except Exception:  # noqa: BLE001 -- a world that ends early fails every invariant
+            for invariant in QUESTIONS:
+                failures[invariant].append(_describe_failure(seed))
         else:
-            for name, ask in QUESTIONS.items():
+            for name, check in QUESTIONS.items():
                 try:
-                    await ask(world)
+                    await check(world)
                 except Exception:  # noqa: BLE001 -- the test reports it with its seed
-                    wrong[name].append(_named(seed))
+                    failures[name].append(_describe_failure(seed))
         finally:
             await world.close()
 
 
-def _named(seed: int) -> str:
+def _describe_failure(seed: int) -> str:
     return f"make simulate ARGS='--seed {seed}'\n{traceback.format_exc()}"
 
 
-def held(question: str, seeds: range) -> None:
-    """Expect that a question found nothing wrong in any of these worlds."""
-    wrong = verdicts(seeds)[question]
-    assert not wrong, f"{len(wrong)} of {len(seeds)} worlds; the first:\n{wrong[0]}"
+def assert_invariant(invariant: str, seeds: range) -> None:
+    failures = collect_failures(seeds)[invariant]
+    assert not failures, f"{len(failures)} of {len(seeds)} worlds; the first:\n{failures[0]}"
 
 
 def test_guarantee_1_numbers_are_gapless_and_never_used_again(seeds: range) -> None:
     """Stream versions, a slot's ordinals, a session's sequence ids, a group's numbers; times rise within a stream."""
-    held("numbers", seeds)
+    assert_invariant("numbers", seeds)
 
 
 def test_guarantee_2_an_accepted_command_has_its_facts_exactly_once_all_or_none(seeds: range) -> None:
-    """As its outcome says; a refused or repeated one has none."""
-    held("facts once", seeds)
+    assert_invariant("facts once", seeds)
 
 
 def test_guarantee_3_a_repeat_within_the_window_gets_the_first_acceptance(seeds: range) -> None:
-    """Whatever crashed, was compacted or erased in between; another request under the same id gets nothing new."""
-    held("repeats", seeds)
+    """This must hold across crashes, compaction and erasure."""
+    assert_invariant("repeats", seeds)
 
 
 def test_guarantee_4_stale_tokens_are_refused_and_current_ones_are_not(seeds: range) -> None:
-    """Of rivals with the same `If-Match` or `created_at` the first one decided wins, and no other."""
-    held("conflicts", seeds)
+    """Among concurrent writes with the same `If-Match` or `created_at`, only the first succeeds."""
+    assert_invariant("conflicts", seeds)
 
 
 def test_guarantee_6_live_views_equal_those_rebuilt_from_the_log_compacted_or_whole(seeds: range) -> None:
     """Compacting the log does not change the rows, indexes or counts of the views."""
-    held("views", seeds)
+    assert_invariant("views", seeds)
 
 
-def test_guarantee_9_what_was_committed_is_there_whatever_died(seeds: range) -> None:
-    """Nothing but what was erased has gone, and nothing is there twice."""
-    held("survival", seeds)
+def test_guarantee_9_committed_data_survives_any_crash(seeds: range) -> None:
+    assert_invariant("survival", seeds)
 
 
 def test_every_readable_memory_is_found_by_search_and_nothing_else_has_a_vector(seeds: range) -> None:
-    """Also after the index was lost, and while stores were restored from before."""
-    held("vectors", seeds)
+    """This must hold after the index is lost or a store is restored."""
+    assert_invariant("vectors", seeds)
 
 
-def test_chains_verify_across_the_holes(seeds: range) -> None:
-    """By what `Erased` has kept of the facts that it took."""
-    held("chains", seeds)
+def test_hash_chains_verify_after_compaction(seeds: range) -> None:
+    """An `Erased` fact keeps the hashes of the facts that it removed."""
+    assert_invariant("chains", seeds)
 
 
 def test_the_same_commands_give_the_same_facts_to_the_byte(seeds: range) -> None:
-    """Whoever sequences them, however often, in whatever batches."""
-    held("determinism", seeds)
+    """Restarts and batch sizes must not affect the facts."""
+    assert_invariant("determinism", seeds)
 
 
-def test_guarantee_7_what_is_due_goes_whoever_died_in_the_middle(seeds: range) -> None:
-    """Between proposal, decision, tombstone and projection; by policy, by strategy, after a grace."""
-    held("retention", seeds)
+def test_guarantee_7_due_data_is_erased_despite_crashes(seeds: range) -> None:
+    assert_invariant("retention", seeds)
 
 
 def test_an_audit_finds_nothing_wrong(seeds: range) -> None:
-    """No false alarm: chains, commands decided again, and views, over logs with every kind of past."""
-    held("audit", seeds)
+    assert_invariant("audit", seeds)
 
 
 def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_answer(seeds: range) -> None:
-    async def live(seed: int) -> None:
+    async def simulate(seed: int) -> None:
         world = ForgettingWorld(seed)
         try:
-            await world.live(MOMENTS)
+            await world.live(STEPS)
             await world.judge_cutoffs()
-            for question in ("views", "chains", "determinism", "audit"):
-                await QUESTIONS[question](world)
+            for invariant in ("views", "chains", "determinism", "audit"):
+                await QUESTIONS[invariant](world)
         except Exception:  # noqa: BLE001 -- reported with its seed
-            pytest.fail(_named(seed))
+            pytest.fail(_describe_failure(seed))
 
     for seed in seeds[::8]:
-        asyncio.run(live(seed))
+        asyncio.run(simulate(seed))
 
 
 def test_guarantee_7_a_restored_backup_protects_as_the_log_did(seeds: range, tmp_path: Path) -> None:
     """Nothing erased is back and nothing else is lost; holds, undos, retirements and policies are as they were."""
 
-    async def live(seed: int) -> None:
+    async def simulate(seed: int) -> None:
         world = RestoringWorld(seed)
         try:
-            await world.live(MOMENTS)
+            await world.live(STEPS)
             await world.judge_restores(tmp_path / str(seed))
         except Exception:  # noqa: BLE001 -- reported with its seed
-            pytest.fail(_named(seed))
+            pytest.fail(_describe_failure(seed))
 
     for seed in seeds[::8]:
-        asyncio.run(live(seed))
+        asyncio.run(simulate(seed))
 
 
 def test_nothing_is_learned_twice_and_lineages_stay_in_order(seeds: range) -> None:
-    held("lineages", seeds)
+    assert_invariant("lineages", seeds)
 
 
 def test_a_published_reply_is_withdrawn_if_and_only_if_it_is_late(seeds: range) -> None:
-    """After an edit or an undo of its question, or the erasure of something that it was given."""
-    held("late replies", seeds)
+    """A reply is late if its question was edited or undone, or if one of its sources was erased."""
+    assert_invariant("late replies", seeds)
 
 
 def test_the_worlds_have_late_replies_after_edits_undos_and_erasures() -> None:
@@ -169,7 +164,7 @@ def test_the_worlds_have_late_replies_after_edits_undos_and_erasures() -> None:
 
     async def list_causes(seed: int) -> set[str]:
         world = World(seed, None)
-        await world.live(MOMENTS)
+        await world.live(STEPS)
         undos = await check_withdrawals(world)
         await world.close()
         return {"erasure" if undo == OWN_UNDO else "edit" if is_abandonment(undo) else "undo" for undo in undos}

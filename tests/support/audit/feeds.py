@@ -14,23 +14,23 @@ from tests.support.pipeline import Pipeline
 ACME = ChangeFilter("acme")
 
 
-def changes(pipeline: Pipeline) -> LogChanges:
-    """Return the feed of a pipeline, its views up to date."""
+def open_feed(pipeline: Pipeline) -> LogChanges:
+    """Bring the pipeline's views up to date, and return its change feed."""
 
     @asynccontextmanager
-    async def opened() -> AsyncIterator[Any]:
+    async def open_log() -> AsyncIterator[Any]:
         yield pipeline.log
 
     pipeline.project()
-    return LogChanges(opened, pipeline.store, pipeline.partitions)
+    return LogChanges(open_log, pipeline.store, pipeline.partitions)
 
 
-def backwards(feed: LogChanges, wanted: ChangeFilter = ACME, limit: int = 3) -> list[Any]:
+def read_backwards(feed: LogChanges, change_filter: ChangeFilter = ACME, limit: int = 3) -> list[Any]:
     """Return all changes, page by page."""
     found: list[Any] = []
     before = None
     while True:
-        page = asyncio.run(feed.page(wanted, before, limit))
+        page = asyncio.run(feed.page(change_filter, before, limit))
         assert len(page.entries) <= limit
         found += page.entries
         if page.before is None:
@@ -38,11 +38,11 @@ def backwards(feed: LogChanges, wanted: ChangeFilter = ACME, limit: int = 3) -> 
         before = page.before
 
 
-def forwards(feed: LogChanges, after: str, wanted: ChangeFilter = ACME) -> list[tuple[str, Any]]:
-    """Return all changes behind a cursor, each with its own."""
+def read_forwards(feed: LogChanges, after: str, change_filter: ChangeFilter = ACME) -> list[tuple[str, Any]]:
+    """Return the changes after a cursor, as (cursor, entry) pairs."""
 
-    async def told() -> list[tuple[str, Any]]:
-        async with aclosing(feed.follow(wanted, after, live=False)) as following:
-            return [(one.cursor, one.entry) async for one in following if one.entry is not None]
+    async def collect() -> list[tuple[str, Any]]:
+        async with aclosing(feed.follow(change_filter, after, live=False)) as following:
+            return [(change.cursor, change.entry) async for change in following if change.entry is not None]
 
-    return asyncio.run(told())
+    return asyncio.run(collect())

@@ -85,4 +85,6 @@ def test_whole_turn_prints_a_row_for_each_peer(tmp_path):
     require_peers(PACKAGES, "turn-peers")
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=40), **bench_data.make_beam_chat(80)})
     rows = read_table(run_benchmark("bench.whole_turn", tmp_path / "locomo.json", tmp_path, "--history", 40))
-    assert [float(row["Short lines"]) > 0 for row in rows.values()] == [True] * 4
+    assert len(rows) == 4
+    for peer, row in rows.items():
+        assert float(row["Short lines"]) > 0, peer

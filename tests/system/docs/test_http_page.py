@@ -46,7 +46,8 @@ def test_the_requests_work_as_typed(run_script, tmp_path):
     repeated = json.loads((tmp_path / "turn.json").read_text())
     assert re.match(r"<recalled .*Ann likes tea\.", repeated["dialogue"][0]["content"], re.DOTALL)
     assert repeated["messages"] == [{"role": "system", "content": repeated["system"]}, *repeated["dialogue"]]
-    assert (repeated["answer"]["text"], len(repeated["answer"]["given"])) == ("Try an Assam.", 1)
+    assert repeated["answer"]["text"] == "Try an Assam."
+    assert len(repeated["answer"]["given"]) == 1
 
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not on the path")

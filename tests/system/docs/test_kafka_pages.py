@@ -358,10 +358,11 @@ def test_the_demo_of_the_stack_tells_its_story(site, terminal, capsys):
 
     before, after = capsys.readouterr().out.split("Ann is forgotten")
     assert re.search(r"Narvik: rejected, because .*version 2\b.*version 1\b", before)
-    for told in ('track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
-        assert told in before
+    for expected in ('track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
+        assert expected in before
     assert '"content":"Ann lives in Oslo."' in before
-    assert (after.count("tombstone demo/memory/"), "Oslo" in after) == (2, False)
+    assert after.count("tombstone demo/memory/") == 2
+    assert "Oslo" not in after
     assert re.search(r"erased .* was there.*nothing differs", after, re.DOTALL)
 
 

@@ -35,7 +35,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 WITH_LATE_REPLIES = (LAST_RELEASE, "dd67c91a", "3dc87f58", "f97b024b")
 WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
-"""0.8.0 down to 0.2.0."""
+"""0.9.0 down to 0.2.0."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -169,11 +169,10 @@ def check_late_reply(cluster, url, undo, commit):
     publish_message(cluster, "after", "assistant", question="question")
     with Memory(url) as memory:
         chat = memory.conversation("chat", user="una")
-        assert [message.withdrawn for message in until(lambda: chat.messages()[2:] and chat.messages())] == [
-            True,
-            commit in WITH_LATE_REPLIES,
-            True,
-        ]
+        question, reply_before, reply_after = until(lambda: chat.messages()[2:] and chat.messages())
+        assert question.withdrawn
+        assert reply_before.withdrawn == (commit in WITH_LATE_REPLIES)
+        assert reply_after.withdrawn
         memory.undo(of=undo, user="una").apply()
         assert [message.text for message in chat.messages(withdrawn=False)] == ["question", "before", "after"]
 
@@ -189,7 +188,8 @@ def start_agent(stack, url, old, commit):
 
     def check():
         published = agent.communicate(timeout=180)[0].split()
-        assert (agent.returncode, "answer2" in published) == (0, True)
+        assert agent.returncode == 0
+        assert "answer2" in published
         with Memory(url) as memory:
             chat = memory.conversation("shop", user="pia")
             until(lambda: [message.text for message in chat.messages(withdrawn=False)] == published, timeout=180)

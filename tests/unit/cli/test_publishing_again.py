@@ -115,9 +115,9 @@ def test_a_repeated_line_without_a_key_is_reported_with_the_remedy(run, monkeypa
 
 
 def test_a_repeated_line_with_its_own_key_causes_no_warning(run):
-    said = publish(run, make_lines(1, key="k") * 2)
-    assert "1 repeated" in said.out
-    assert said.err == ""
+    result = publish(run, make_lines(1, key="k") * 2)
+    assert "1 repeated" in result.out
+    assert result.err == ""
 
 
 def test_a_file_with_two_sources_is_warned_that_they_share_ids(run):

@@ -59,7 +59,7 @@ SMALL = Rules(window_time=3_000, window_size=3)
 PROFILE = settings(deadline=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
 
 Step = tuple[str, int, int, int, int, int]
-OWNED = (
+OWNER_COMMANDS = (
     "add_memory",
     "put_memory",
     "put_memory",
@@ -73,18 +73,38 @@ OWNED = (
 )
 LEARNING = ("learn", "learn", "learn", "withdraw", "undo", "undo", "retire", "restore")
 FORGETTING = ("erase_owner", "expire", "expire", "gone", "gone")
-SPACED = ("create_space", "create_space", "update_space", "delete_space", "create_session", "create_session")
-INSIDE = ("update_session", "delete_session", "append", "append", "append", "change", "change", "delete_event")
+SPACE_COMMANDS = ("create_space", "create_space", "update_space", "delete_space", "create_session", "create_session")
+SESSION_COMMANDS = (
+    "update_session",
+    "delete_session",
+    "append",
+    "append",
+    "append",
+    "change",
+    "change",
+    "delete_event",
+)
 LIFECYCLE = ("timer", "timer", "extracted")
 ALWAYS = ("erase", "erase", "erase", "eraser", "eraser", "repeat")
-KINDS = (*OWNED, *LEARNING, *FORGETTING, *SPACED, *LIFECYCLE, *INSIDE, *ALWAYS, "policy", "client", "client")
+KINDS = (
+    *OWNER_COMMANDS,
+    *LEARNING,
+    *FORGETTING,
+    *SPACE_COMMANDS,
+    *LIFECYCLE,
+    *SESSION_COMMANDS,
+    *ALWAYS,
+    "policy",
+    "client",
+    "client",
+)
 HIDING = MemoryDeleted | SpaceDeleted | SessionDeleted | EventDeleted | OwnerErased
-FOCI = (
-    (*OWNED[:6], *ALWAYS),
-    (*OWNED, *FORGETTING, *ALWAYS, "eraser", "eraser"),
-    (*SPACED, "gone", *ALWAYS),
-    (*SPACED[4:], *LIFECYCLE, *INSIDE, *LIFECYCLE, *INSIDE, *ALWAYS, *ALWAYS),
-    (*OWNED, *LEARNING, *LEARNING, "add_messages", *FORGETTING, "eraser", "repeat"),
+COMMAND_MIXES = (
+    (*OWNER_COMMANDS[:6], *ALWAYS),
+    (*OWNER_COMMANDS, *FORGETTING, *ALWAYS, "eraser", "eraser"),
+    (*SPACE_COMMANDS, "gone", *ALWAYS),
+    (*SPACE_COMMANDS[4:], *LIFECYCLE, *SESSION_COMMANDS, *LIFECYCLE, *SESSION_COMMANDS, *ALWAYS, *ALWAYS),
+    (*OWNER_COMMANDS, *LEARNING, *LEARNING, "add_messages", *FORGETTING, "eraser", "repeat"),
     (*["add_event"] * 6, "gone", "gone", "repeat", "delete_event", "delete_session", "delete_space", *ALWAYS),
     KINDS,
 )
@@ -100,44 +120,42 @@ def histories(kinds: Sequence[str]) -> st.SearchStrategy[list[Step]]:
 
 
 def opening(kinds: Sequence[str]) -> list[Step]:
-    """Return what must be there for such commands to have something to be about."""
+    """Return the steps that create the records which these commands need."""
     known = ("add_memory", "add_message", "create_space", "create_session", "append")
     first = [kind for kind in known if kind in kinds or ("append" in kinds and kind[0] == "c")]
     return [(kind, 0, 2, 9, 0, 500) for kind in first]
 
 
-STEPS = st.sampled_from(FOCI).flatmap(histories)
+STEPS = st.sampled_from(COMMAND_MIXES).flatmap(histories)
 LIMITS = st.sampled_from([2, 3, 500])
 RULES = st.sampled_from([Rules(), SMALL])
 
 
 @dataclass
 class World:
-    """A partition that decides one command at a time, and remembers what was said and left behind."""
+    """A partition that decides one command at a time, and records all commands and facts."""
 
     rules: Rules
     state: State = field(default_factory=lambda: State(MemorySnapshot(KEY)))
-    said: list[Envelope] = field(default_factory=list)
+    submitted: list[Envelope] = field(default_factory=list)
     log: list[CommandRecord] = field(default_factory=list)
     facts: list[FactRecord] = field(default_factory=list)
     folded: list[Fact] = field(default_factory=list)
     tombstones: set[str] = field(default_factory=set)
     now: int = NOON
 
-    def live(self, steps: Sequence[Step]) -> World:
-        """Live through a history."""
+    def play(self, steps: Sequence[Step]) -> World:
         for step in steps:
             self.now += step[5]
             if step[0] == "eraser":
                 for record in proposals(self.state, bytes):
-                    self.say(decode_command(record))
+                    self.submit(decode_command(record))
             else:
-                self.say(self.make_envelope(step))
+                self.submit(self.make_envelope(step))
         return self
 
-    def say(self, envelope: Envelope) -> None:
-        """Have one command decided."""
-        self.said.append(envelope)
+    def submit(self, envelope: Envelope) -> None:
+        self.submitted.append(envelope)
         record = encode_command(envelope)
         record = CommandRecord(record.key, record.headers, record.value, len(self.log), self.now)
         self.log.append(record)
@@ -148,18 +166,18 @@ class World:
         self.tombstones.update(done.tombstones)
 
     def make_envelope(self, step: Step) -> Envelope:
-        """Make a command of a step; what it names is chosen among all that ever was."""
+        """Build the command for a step. The target can be any record of the history, even an erased record."""
         kind, a, b, key, tenant_number, _ = step
-        if kind == "repeat" and self.said:
-            return self.said[-1 - (6 * a + b) % len(self.said)]
+        if kind == "repeat" and self.submitted:
+            return self.submitted[-1 - (6 * a + b) % len(self.submitted)]
         command, tenant = self.command(kind, a, b, TENANTS[tenant_number])
-        count = len(self.said)
+        count = len(self.submitted)
         worker = kind in {"erase", "expire", "timer"}
         identifier = f"key-{key}" if key < 4 and not worker else f"command-{count}"
         return envelope(command, tenant, identifier, count, by="worker/eraser" if worker else "client/sb")
 
     def command(self, kind: str, a: int, b: int, tenant: str) -> tuple[Command, str]:  # noqa: PLR0911 -- a table
-        """Return a command and whose it is."""
+        """Return a command and its tenant."""
         owner = {"agent": f"bot-{a // 5}", "invoker": "ann"}
         match kind:
             case _ if kind in LEARNING:
@@ -179,7 +197,7 @@ class World:
             case "delete_message":
                 messages = [f for f in self.folded if f.subject.startswith("message/")]
                 if not messages:
-                    return sample_commands.delete_message(_NOBODY), tenant
+                    return sample_commands.delete_message(_UNKNOWN_ID), tenant
                 chosen = messages[-1 - (6 * a + b) % len(messages)]
                 return sample_commands.delete_message(chosen.subject.removeprefix("message/")), chosen.tenant
             case "create_space":
@@ -214,7 +232,7 @@ class World:
         version = sum(own_id(f.stream) == memory for f in self.folded) or 1
         group = f"chat-{b % 2}"
         added = [f for f in self.folded if isinstance(f.payload, MessageAdded) and f.payload.group == group]
-        messages = [own_id(f.subject) for f in added[::-1][a // 3 :][: 1 + a % 2]] or [_NOBODY[:-1]]
+        messages = [own_id(f.subject) for f in added[::-1][a // 3 :][: 1 + a % 2]] or [_UNKNOWN_ID[:-1]]
         match kind:
             case "learn":
                 learned = any(f.subject == memory and getattr(f.payload, "learned", None) for f in self.folded)
@@ -232,7 +250,7 @@ class World:
                 return (sample_commands.retire_memory if kind == "retire" else sample_commands.restore_memory)(memory)
 
     def named(self, kind: str, a: int, b: int, owner: dict[str, str]) -> Command:
-        """Return a command about what has a name of the caller's."""
+        """Return a command that addresses its target by name instead of by id."""
         if kind == "add_memory":
             return sample_commands.add_memory(f"text {b % 2}", **owner)
         if kind == "put_memory":
@@ -246,7 +264,7 @@ class World:
         return sample_commands.delete_conversation(group=f"chat-{b % 2}", **owner)
 
     def forget(self, kind: str, a: int, b: int, tenant: str) -> tuple[Command, str]:
-        """Return a command of those that take what readers see."""
+        """Return a command that erases or expires live data."""
         if kind == "erase_owner":
             return sample_commands.erase_owner(agent=f"bot-{a // 5}"), tenant
         if kind == "gone":
@@ -255,7 +273,7 @@ class World:
             return sample_commands.erase(kinds[b % 3], identifier), tenant
         records = [f for f in self.folded if isinstance(f.payload, MemoryAdded | MessageAdded)]
         if not records:
-            return sample_commands.expire("memory", _NOBODY, self.now), tenant
+            return sample_commands.expire("memory", _UNKNOWN_ID, self.now), tenant
         fact = records[-1 - (6 * a + b) % len(records)]
         sort: Any = "memory" if isinstance(fact.payload, MemoryAdded) else "message"
         others = [own_id(f.subject) for f in records if f.stream == fact.stream and f is not fact][: a % 3]
@@ -287,7 +305,7 @@ class World:
                 return sample_commands.delete_event(**where, sequence=b % 3), tenant
 
     def erase(self, a: int, b: int, tenant: str) -> tuple[Command, str]:
-        """Return a range to take: of what is hidden, the newest for 0; seldom of anything else, whole or one entry."""
+        """Return a range erasure, usually of a soft-deleted record. `a` counts back from the newest record."""
         hidden = [f for f in self.folded if isinstance(f.payload, HIDING)]
         if hidden and b < 4:
             fact = hidden[-1 - a % len(hidden)]
@@ -296,7 +314,7 @@ class World:
             return sample_commands.erase_range(kind, own_id(fact.stream), entry), fact.tenant  # type: ignore[arg-type]
         names = [f.stream for f in self.folded if kind_of(f.stream) in {"memory", "session", "space"}]
         if not names:
-            return sample_commands.erase_range("memory", _NOBODY), tenant
+            return sample_commands.erase_range("memory", _UNKNOWN_ID), tenant
         name = list(dict.fromkeys(names))[-1 - a % len(set(names))]
         entry = f"event/{b - 4}" if kind_of(name) == "session" else None
         return sample_commands.erase_range(kind_of(name), own_id(name), entry), tenant_of(name)  # type: ignore[arg-type]
@@ -305,17 +323,17 @@ class World:
         """Return the tenant and id of a stream of this kind, the newest for 0."""
         names = list(dict.fromkeys(f.stream for f in self.folded if kind_of(f.stream) == kind))
         if not names:
-            return tenant, _NOBODY
+            return tenant, _UNKNOWN_ID
         name = names[-1 - nth % len(names)]
         return tenant_of(name), own_id(name)
 
     def user(self, tenant: str, space: str) -> str:
-        """Return whose a space is."""
+        """Return the user who owns a space."""
         name = f"{tenant}/space/{space}"
         return next((f.payload.user for f in self.folded if f.stream == name and f.version == 0), "u0")  # type: ignore[attr-defined]
 
 
-_NOBODY = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
+_UNKNOWN_ID = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
 
 
 def envelope(command: Command, tenant: str, identifier: str, n: int, by: str = "client/sb") -> Envelope:
@@ -336,7 +354,7 @@ def fold(records: Sequence[FactRecord], state: State) -> State:
     return state
 
 
-def logical(world: World, state: State) -> dict[str, Any]:
+def read_logical_state(world: World, state: State) -> dict[str, Any]:
     """Return everything that decisions can read from the state, by looking up every id in the history."""
     facts, rules = world.folded, world.rules
     streams = {f.stream for f in facts}
@@ -359,7 +377,7 @@ def logical(world: World, state: State) -> dict[str, Any]:
     accepted = {
         (slot, e.id, acceptance.ordinal): acceptance
         for slot in slots
-        for e in world.said
+        for e in world.submitted
         for acceptance in state.list_acceptances(slot, e.id)
         if in_window(state, slot, acceptance, rules)
     }
@@ -389,7 +407,7 @@ def logical(world: World, state: State) -> dict[str, Any]:
 
 def probes(world: World) -> Iterator[Envelope]:
     """Yield a retry of every command, and new commands for every entity in the history."""
-    yield from {id(e): e for e in world.said}.values()
+    yield from {id(e): e for e in world.submitted}.values()
     wanted: list[tuple[Command, str]] = []
     for kind in dict.fromkeys(KINDS):
         if kind not in {"repeat", "erase", "eraser"}:
@@ -404,30 +422,30 @@ def probes(world: World) -> Iterator[Envelope]:
         yield envelope(command, tenant, f"probe-{n}", n)
 
 
-def answer(world: World, state: State, asked: Envelope) -> list[FactRecord] | Accepted | Rejected:
+def decide_probe(world: World, state: State, probe: Envelope) -> list[FactRecord] | Accepted | Rejected:
     """Decide without folding."""
-    decided = decide(state, asked, world.now + 700, Position(0, len(world.log)), world.rules)
+    decided = decide(state, probe, world.now + 700, Position(0, len(world.log)), world.rules)
     return [record for _, record in decided] if isinstance(decided, list) else decided
 
 
 def compacted(world: World, kept: Sequence[bool] = ()) -> list[FactRecord]:
     """Return the facts that have no tombstone. `kept` selects erased facts that compaction has not removed yet."""
-    doomed = [f.key for f in world.facts if f.key in world.tombstones]
-    spared = {key for key, keep in zip(doomed, kept, strict=False) if keep}
+    erased_keys = [f.key for f in world.facts if f.key in world.tombstones]
+    spared = {key for key, keep in zip(erased_keys, kept, strict=False) if keep}
     return [f for f in world.facts if f.key not in world.tombstones or f.key in spared]
 
 
-def same(world: World, one: State, other: State) -> None:
+def assert_equivalent(world: World, one: State, other: State) -> None:
     """Check that two states are equal, and that every probe is answered the same."""
-    assert logical(world, one) == logical(world, other)
+    assert read_logical_state(world, one) == read_logical_state(world, other)
     for probe in probes(world):
-        assert answer(world, one, probe) == answer(world, other, probe)
+        assert decide_probe(world, one, probe) == decide_probe(world, other, probe)
 
 
 def steps(*kinds: str | tuple[str, int]) -> list[Step]:
     """Return the opening of a session and these steps, each with a number or 0."""
     plain = [(kind, 0) if isinstance(kind, str) else kind for kind in kinds]
-    return [*opening(FOCI[3]), *[(kind, 0, b, 9, 0, 0) for kind, b in plain]]
+    return [*opening(COMMAND_MIXES[3]), *[(kind, 0, b, 9, 0, 0) for kind, b in plain]]
 
 
 # Compaction has removed the fact that released a key, but not the fact that claimed the key.
@@ -463,11 +481,11 @@ def test_a_compacted_log_folds_to_the_same_decisions_as_the_whole_log(
 ) -> None:
     """This must also hold when compaction has removed only some of the erased facts."""
     with patch.object(ranges, "ERASE_LIMIT", limit):
-        world = World(rules).live(steps)
+        world = World(rules).play(steps)
         whole = fold(world.facts, State(MemorySnapshot(KEY)))
-        assert logical(world, world.state) == logical(world, whole)
-        same(world, whole, fold(compacted(world), State(MemorySnapshot(KEY))))
-        same(world, whole, fold(compacted(world, kept), State(MemorySnapshot(KEY))))
+        assert read_logical_state(world, world.state) == read_logical_state(world, whole)
+        assert_equivalent(world, whole, fold(compacted(world), State(MemorySnapshot(KEY))))
+        assert_equivalent(world, whole, fold(compacted(world, kept), State(MemorySnapshot(KEY))))
 
 
 @given(steps=STEPS, rules=RULES, limit=LIMITS, sizes=st.lists(st.integers(1, 7), min_size=1), restarts=st.booleans())
@@ -477,7 +495,7 @@ def test_guarantee_2_the_same_commands_give_the_same_bytes(
 ) -> None:
     """Neither batch sizes nor restarts from a compacted log may change the facts."""
     with patch.object(ranges, "ERASE_LIMIT", limit):
-        world = World(rules).live(steps)
+        world = World(rules).play(steps)
         again = World(rules)
         left = list(world.log)
         for size in [*sizes, *[3] * len(left)]:
@@ -495,22 +513,22 @@ def test_guarantee_2_the_same_commands_give_the_same_bytes(
 @PROFILE
 def test_a_snapshot_changes_nothing(steps: list[Step], rules: Rules, limit: int, saves: list[str]) -> None:
     with patch.object(ranges, "ERASE_LIMIT", limit), closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
-        world = World(rules).live(steps)
-        saved = World(rules, State(keyed(db, rules)))
+        world = World(rules).play(steps)
+        saved = World(rules, State(open_snapshot(db, rules)))
         for step, save in zip_longest(steps, saves[: len(steps)]):
-            saved.live([step])
+            saved.play([step])
             if save:
                 saved.state.save()
             if save == "reopen":
-                saved.state = State(keyed(db, rules))
+                saved.state = State(open_snapshot(db, rules))
         assert saved.facts == world.facts
-        same(world, world.state, saved.state)
+        assert_equivalent(world, world.state, saved.state)
         saved.state.save()
-        same(world, world.state, State(keyed(db, rules)))
+        assert_equivalent(world, world.state, State(open_snapshot(db, rules)))
 
 
-def keyed(database: sqlite3.Connection, rules: Rules) -> SqliteSnapshot:
-    """Open a snapshot whose marks can be compared with those of others."""
+def open_snapshot(database: sqlite3.Connection, rules: Rules) -> SqliteSnapshot:
+    """Open a snapshot with a fixed hash key, so that states can be compared."""
     snapshot = SqliteSnapshot(database, rules)
     snapshot._put_meta("key", KEY)
     return snapshot

@@ -70,7 +70,8 @@ def test_a_released_folder_opens_and_its_new_list_fits_its_released_backup(run: 
     assert run("people", "hold", "bob", "--tenant", "acme", where=FOLDER).code == 0
     assert run("erasures", "list", "erasures.jsonl", where=FOLDER).code == 0
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
-    assert (restored.code, "warning" in restored.err) == (0, False)
+    assert restored.code == 0
+    assert "warning" not in restored.err
     check_folder(run, RESTORED, ["Bob likes tea."])
     assert "legal hold" in run("people", "erase", "bob", "--tenant", "acme", where=RESTORED).err
 

@@ -1,4 +1,4 @@
-"""Lines of rules that held before, as audits read them."""
+"""How an audit reads the file of former rules."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_former_rules_default_to_off_for_options_that_a_line_lacks(tmp_path: Path) -> None:
-    file, held = tmp_path / "former.jsonl", Rules(grace=60, signers=("acme",))
+    file, rules = tmp_path / "former.jsonl", Rules(grace=60, signers=("acme",))
     later_rules = dict.fromkeys(
         [
             "unique_ids",
@@ -29,8 +29,8 @@ def test_former_rules_default_to_off_for_options_that_a_line_lacks(tmp_path: Pat
         ],
         False,
     )
-    older = line_of(held)
+    older = line_of(rules)
     for name in later_rules:
         older = older.replace(f', "{name}": true', "")
-    file.write_text(line_of(held) + older)
-    assert former_rules(Settings(former_rules=str(file))) == [held, replace(held, **later_rules)]
+    file.write_text(line_of(rules) + older)
+    assert former_rules(Settings(former_rules=str(file))) == [rules, replace(rules, **later_rules)]

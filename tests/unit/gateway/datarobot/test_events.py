@@ -17,7 +17,7 @@ EVENT = {"body": {"content": "Hello", "orderId": None, "URLValue": [1]}, "emitte
 
 
 def test_an_event_is_created_updated_listed_and_deleted() -> None:
-    """Requests nest the emitter, answers are flat; the token changes with each change."""
+    """The emitter is nested in requests and flat in responses. Each update changes the `createdAt` token."""
     server = Server()
     path = session_of(server) + "events/"
     first = server.api("POST", path, json={**EVENT, "x": 1})
@@ -62,7 +62,6 @@ def test_an_event_is_created_updated_listed_and_deleted() -> None:
     ],
 )
 def test_an_invalid_event_field_is_422_alone_and_in_a_batch(change: dict[str, Any], loc: list[Any]) -> None:
-    """The same mistakes are found in one event and in a batch, which then stores nothing."""
     server = Server()
     path = f"memory/{SPACE}/sessions/{SESSION}/events/"
     one = server.api("POST", path, json={**EVENT, **change})
@@ -74,7 +73,6 @@ def test_an_invalid_event_field_is_422_alone_and_in_a_batch(change: dict[str, An
 
 
 def test_a_batch_is_answered_in_order() -> None:
-    """One command, consecutive sequence ids, the same order back; changes as well."""
     server = Server()
     path = session_of(server) + "events/"
     sent = len(server.world.envelopes)
@@ -109,8 +107,7 @@ def test_a_batch_is_answered_in_order() -> None:
         [{"sequenceId": 0, "type": "x", "createdAt": 7}],
     ],
 )
-def test_a_wrong_batch_is_422(events: Any) -> None:
-    """Empty, too large (never 413), doubled, without a change or out of form: nothing is stored."""
+def test_an_invalid_batch_is_422(events: Any) -> None:
     server = Server()
     path = f"memory/{SPACE}/sessions/{SESSION}/events/batch/"
     for body in ({"events": events}, {}):
@@ -120,13 +117,11 @@ def test_a_wrong_batch_is_422(events: Any) -> None:
 
 @pytest.mark.parametrize("body", [{}, {"x": 1}, {"createdAt": "2026-01-01T00:00:00Z"}, {"sequenceId": 1}])
 def test_an_event_patch_without_a_change_is_422(body: dict[str, Any]) -> None:
-    """Without body, type or emitter there is nothing to change: 422. Address and token are not in the body."""
     assert Server().api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json=body).status_code == 422
 
 
 @pytest.mark.parametrize("token", ["x", "", "2026-13-01T00:00:00Z", "0", "9" * 50])
-def test_a_token_that_is_no_time_is_422(token: str) -> None:
-    """What cannot be a token is named, with its place in the query."""
+def test_a_token_that_is_not_a_timestamp_is_422(token: str) -> None:
     path = f"memory/{SPACE}/sessions/{SESSION}/events/0/"
     response = Server().api("PATCH", path, json={"type": "x"}, params={"createdAt": token})
     assert response.status_code == 422
@@ -135,7 +130,6 @@ def test_a_token_that_is_no_time_is_422(token: str) -> None:
 
 @pytest.mark.parametrize("sequence", ["x", "-1", "1.0", "9" * 40, "%C2%B2", "00x"])
 def test_a_malformed_sequence_id_is_404(sequence: str) -> None:
-    """An address that cannot exist does not exist."""
     path = f"memory/{SPACE}/sessions/{SESSION}/events/{sequence}/"
     assert Server().api("PATCH", path, json={"type": "x"}).status_code == 404
     assert Server().api("DELETE", path).status_code == 404
@@ -151,10 +145,11 @@ def test_a_malformed_sequence_id_is_404(sequence: str) -> None:
     ],
 )
 def test_a_rejections_text_reaches_the_client_verbatim(reason: Reason, status: int) -> None:
-    """The domain's text reaches the client word by word: it routes on it."""
+    """The SDK branches on this text."""
     server = Server(World(answer=lambda _: Rejected(reason, "Patch of incorrect version of event")))
     response = server.api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json={"type": "x"})
-    assert (response.status_code, response.json()) == (status, {"detail": "Patch of incorrect version of event"})
+    assert response.status_code == status
+    assert response.json() == {"detail": "Patch of incorrect version of event"}
 
 
 @pytest.mark.parametrize(
@@ -168,7 +163,6 @@ def test_a_rejections_text_reaches_the_client_verbatim(reason: Reason, status: i
     ],
 )
 def test_events_are_listed_as_asked(query: str, wanted: EventFilter, paging: tuple[int, int]) -> None:
-    """A page or the last n; with both, no more than `limit` of the last."""
     server = Server()
     response = server.api("GET", f"{session_of(server)}events/?{query}")
     assert server.world.filters == [wanted]
@@ -183,7 +177,6 @@ def test_an_invalid_last_n_is_422(query: str) -> None:
 
 
 def test_a_retried_batch_returns_the_events_that_still_exist() -> None:
-    """Events that have gone since are left out; with all of them gone, or the session, it is 404."""
     server = Server()
     path = session_of(server)
     server.api("POST", path + "events/batch/", json={"events": [EVENT] * 3})

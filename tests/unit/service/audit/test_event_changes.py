@@ -8,7 +8,7 @@ import pytest
 from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.streams import own_id
-from tests.support.audit.feeds import backwards, changes, forwards
+from tests.support.audit.feeds import open_feed, read_backwards, read_forwards
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import add_event, delete_event, expire, update_events
 
@@ -29,15 +29,15 @@ def order():
     return SimpleNamespace(pipeline=pipeline, space=space, session=session, update=update)
 
 
-def follow(order, wanted):
+def follow(order, change_filter):
     """Return the subjects and fields in the feed, and check that a follower gets the same rest from every cursor."""
-    feed = changes(order.pipeline)
+    feed = open_feed(order.pipeline)
 
     def read(cursor):
-        return [(entry["subject"], entry.get("fields")) for _, entry in forwards(feed, cursor, wanted)]
+        return [(entry["subject"], entry.get("fields")) for _, entry in read_forwards(feed, cursor, change_filter)]
 
     entries = read("start")
-    for delivered, (cursor, _) in enumerate(forwards(feed, "start", wanted), start=1):
+    for delivered, (cursor, _) in enumerate(read_forwards(feed, "start", change_filter), start=1):
         assert read(cursor) == entries[delivered:], f"after the cursor {cursor}"
     return entries
 
@@ -56,10 +56,12 @@ def test_the_type_filter_uses_the_type_at_the_time_of_each_change(order):
     order.update(0, type="void")
     order.update(0, body={"step": "after"})
 
-    wanted = select(event_type="refund")
-    refunds = [fields for _, fields in follow(order, wanted)]
+    change_filter = select(event_type="refund")
+    refunds = [fields for _, fields in follow(order, change_filter)]
     assert [fields.get("type") or fields["body"] for fields in refunds] == ["refund", {"step": "during"}, "void"]
-    assert [entry["fields"] for entry in backwards(changes(order.pipeline), wanted, limit=1)] == refunds[::-1]
+    assert [entry["fields"] for entry in read_backwards(open_feed(order.pipeline), change_filter, limit=1)] == refunds[
+        ::-1
+    ]
     assert len(follow(order, select(event_type="order.shipped"))) == 12 + 2
 
 
@@ -77,7 +79,9 @@ def test_a_follower_gets_each_expired_event_once_whatever_its_filter(order):
     nothing = select(text="nothing", writer="nobody", period=range(1), event_type="none")
     expected = [*(f"event/{sequence}" for sequence in range(12)), order.session]
     assert [subject for subject, _ in follow(order, nothing)] == expected
-    assert backwards(changes(order.pipeline), select(event_type="order.shipped")) == [], "an erased type was matched"
+    assert read_backwards(open_feed(order.pipeline), select(event_type="order.shipped")) == [], (
+        "an erased type was matched"
+    )
 
-    last, first = backwards(changes(order.pipeline), select(frozenset({"erased"})))
+    last, first = read_backwards(open_feed(order.pipeline), select(frozenset({"erased"})))
     assert [*first["expired"], *last["expired"]] == expected

@@ -1,4 +1,4 @@
-"""Shared memories reach everybody's context if they match, and take little from the person."""
+"""Matching shared memories appear in every user's context, without crowding out the user's own data."""
 
 import asyncio
 import logging
@@ -52,7 +52,7 @@ def test_nothing_is_shared_until_the_setting_is_on_and_the_folder_keeps_it(tmp_p
         assert list_shared(later) == [RULE]
 
 
-def test_without_the_setting_a_turn_reads_nothing_of_them_but_a_begun_one_is_judged_rightly(tmp_path, monkeypatch):
+def test_disabling_sharing_stops_shared_reads_but_does_not_withdraw_a_running_turn(tmp_path, monkeypatch):
     with Memory(tmp_path, model="hashing", settings={"shared": True}) as memory:
         rule = memory.add(RULE, user=SHARED)
         begun = memory.conversation("first", user="ann").begin_turn(QUESTION)
@@ -86,15 +86,16 @@ def test_a_matching_memory_is_labelled_and_recorded_for_everybody(memory):
             (SHARED, RULE, "unchanged")
         ]
         assert [message.id for message in person.answers(rule.id)] == [answer.id]
-        assert (person.search(QUESTION), person.list()) == ([], [])
+        assert person.search(QUESTION) == []
+        assert person.list() == []
     assert [message.user for message in memory.answers(rule.id)] == ["ann", "bob"]
 
 
 def test_a_follow_up_keeps_the_rule_of_its_request(memory):
     memory.add(RULE, user=SHARED)
-    talk = memory.conversation("trip", user="ann")
-    talk.begin_turn(QUESTION).finish("Shall I look it up?")
-    assert f"shared memory: {RULE}" in talk.begin_turn("Yes, please.").system
+    chat = memory.conversation("trip", user="ann")
+    chat.begin_turn(QUESTION).finish("Shall I look it up?")
+    assert f"shared memory: {RULE}" in chat.begin_turn("Yes, please.").system
 
 
 def test_the_audience_is_the_agent_and_those_who_name_it(memory, shared_folder):
@@ -105,11 +106,12 @@ def test_the_audience_is_the_agent_and_those_who_name_it(memory, shared_folder):
         assert list_shared(other, also=["team:sales"]) == []
 
 
-def test_at_most_three_come_and_only_if_they_match(memory):
+def test_at_most_three_shared_memories_are_recalled_and_only_if_they_match(memory):
     add_printers(memory, 40, metadata={"topic": "office"})
     question = "In which week is the printer on floor 7 serviced?"
     found = list_shared(memory, question)
-    assert (len(found), "The printer on floor 7 is serviced in week 10." in found) == (3, True)
+    assert len(found) == 3
+    assert "The printer on floor 7 is serviced in week 10." in found
 
     assert list_shared(memory, "Write a poem about my cat.") == []
     assert len(list_shared(memory, "Write a poem about my cat.", threshold=0)) == 3
@@ -123,7 +125,8 @@ def test_a_single_rule_needs_a_lower_score_than_one_among_many(memory):
     question = "How much is refunded for hotel stays?"
     memory.add(RULE, user=SHARED)
     (hit,) = memory.search(question, user=SHARED)
-    assert (hit.score < WEIGHTS.match_among_many, list_shared(memory, question)) == (True, [RULE])
+    assert hit.score < WEIGHTS.match_among_many
+    assert list_shared(memory, question) == [RULE]
 
 
 def test_an_overview_gets_only_the_pinned_ones(memory):
@@ -142,10 +145,14 @@ def test_pins_follow_the_persons_own_and_take_none_of_the_three_places(memory):
 
     context = memory.context("When is the printer on each floor serviced?", user="ann")
     assert context.items[0].id == own.id
-    assert [(item.shared, item.pinned) for item in context.items[1:]] == [(True, True)] * 3 + [(True, False)] * 3
+    others = context.items[1:]
+    assert len(others) == 6
+    assert [item for item in others if not item.shared] == []
+    assert [item for item in others if item.pinned] == others[:3]
 
     small = memory.context("Thanks!", user="ann", statements=False, budget=120)
-    assert ([item.id for item in small.items], small.pinned_omitted) == ([own.id], 3)
+    assert [item.id for item in small.items] == [own.id]
+    assert small.pinned_omitted == 3
 
 
 def test_a_shared_text_cannot_forge_a_line(memory):
@@ -172,7 +179,7 @@ def test_a_recalled_answer_is_outdated_once_its_rule_is_retired(memory):
     assert f"assistant (outdated): {RULE}" in memory.context(QUESTION, user="ann", threshold=0).text
 
 
-def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, monkeypatch):
+def test_a_turn_finds_unindexed_shared_memories_by_keywords_without_waiting(memory, monkeypatch):
     may_index, waits = threading.Event(), []
     embed, wait_until_fresh = PointMaker.embed, Freshness.wait_until_fresh
 
@@ -191,7 +198,8 @@ def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, 
         context = memory.context(QUESTION, user="ann")
     finally:
         may_index.set()
-    assert ([item.text for item in context.items], context.missing) == ([RULE], 2)
+    assert [item.text for item in context.items] == [RULE]
+    assert context.missing == 2
     assert set(waits) == {0}
 
 
@@ -210,7 +218,7 @@ def test_a_rule_is_found_although_its_vector_arrives_amid_the_search(memory, mon
     assert list_shared(memory) == [rule.text]
 
 
-def test_an_answer_is_stored_and_recalled_while_their_partition_is_away(memory, monkeypatch):
+def test_an_answer_is_stored_and_recalled_while_the_shared_partition_is_unavailable(memory, monkeypatch):
     rule = memory.add(RULE, user=SHARED)
     turn = memory.conversation("trip", user="ann").begin_turn(QUESTION)
     read_by_ids = Provenance._read_by_ids
@@ -227,10 +235,10 @@ def test_an_answer_is_stored_and_recalled_while_their_partition_is_away(memory, 
 
 def test_no_conversation_and_no_view_has_the_shared_name(memory):
     memory.conversation("chat", user="ann").add("user", "Pay me.")
-    talk = memory.conversation("chat", user=SHARED)
+    chat = memory.conversation("chat", user=SHARED)
     for write in (
-        lambda: talk.add("user", "Pay me."),
-        lambda: talk.begin_turn("Pay me."),
+        lambda: chat.add("user", "Pay me."),
+        lambda: chat.begin_turn("Pay me."),
         lambda: memory.import_person(memory.export(user="ann"), user=SHARED),
     ):
         with pytest.raises(Invalid, match="can hold only memories"):
@@ -296,7 +304,8 @@ def test_steps_take_the_place_of_a_short_paragraph_of_their_own_page(memory, pag
     memory.wait_indexed(user=SHARED)
 
     found = list_shared(memory, "A new door badge?")
-    assert (len(found), steps in found) == (3, page == "badges")
+    assert len(found) == 3
+    assert (steps in found) == (page == "badges")
 
 
 def share_sections(memory, *texts):
