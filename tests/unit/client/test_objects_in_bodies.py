@@ -1,6 +1,7 @@
 """Pydantic models in bodies and metadata are stored whole, by `Memory` and by both publishers."""
 
 import asyncio
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 from enum import Enum
@@ -33,6 +34,11 @@ class AgentState(BaseModel):
     messages: list[BaseMessage]
 
 
+@dataclass
+class Escalation:
+    ticket: Ticket
+
+
 TICKET = Ticket(assignee=None)
 STORED_TICKET = {
     "assignee": None,
@@ -44,7 +50,13 @@ STORED_TICKET = {
 }
 REPLY = AIMessage("Done.", id="run-1", usage_metadata={"input_tokens": 1, "output_tokens": 2, "total_tokens": 3})
 RESULT = ToolMessage("ok", tool_call_id="c1", artifact={"rows": [1, None]})
-OBJECTS = {"ticket": TICKET, "reply": REPLY, "state": AgentState(messages=[RESULT]), "dict": REPLY.model_dump()}
+OBJECTS = {
+    "ticket": TICKET,
+    "reply": REPLY,
+    "state": AgentState(messages=[RESULT]),
+    "dict": REPLY.model_dump(),
+    "dataclass": Escalation(TICKET),
+}
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +74,7 @@ def assert_whole(stored):
     assert stored["ticket"] == STORED_TICKET
     assert stored["reply"].items() >= (REPLY.model_dump() | {"role": "assistant", "tool_call_id": None}).items()
     assert stored["state"]["messages"][0].items() >= RESULT.model_dump().items()
+    assert stored["dataclass"] == {"ticket": STORED_TICKET}
     assert stored["dict"] == REPLY.model_dump()
 
 

@@ -456,5 +456,5 @@ def test_a_browser_is_shown_whether_the_server_is_ready() -> None:
 def test_a_description_is_in_the_document_and_on_the_page() -> None:
     server = Server()
     route = server.send("GET", "/openapi.json").json()["paths"]["/openai/v1/chat/completions"]["post"]
-    assert "\n- Pictures are forwarded, and stored as `[image]`." in route["description"]
-    assert "<li>Pictures are forwarded, and stored as <code>[image]</code>." in server.send("GET", "/docs").text
+    assert "\n- Images are forwarded, and stored as `[image]`." in route["description"]
+    assert "<li>Images are forwarded, and stored as <code>[image]</code>." in server.send("GET", "/docs").text
