@@ -136,3 +136,23 @@ def test_a_model_that_cannot_be_stored_whole_is_refused(memory, value):
         memory.session("refused", user="ida").add("seen", body)
     with memory.publisher() as publisher, pytest.raises(producers.Invalid, match="box"):
         publisher.publish(SessionEvent(user="ida", session="refused", type="seen", body=body))
+
+
+class Budget(BaseModel, frozen=True):
+    currency: str = "EUR"
+    limit: float = float("inf")
+
+
+@pytest.mark.parametrize("value", [Budget(), {Budget(limit=1)}], ids=["an unsupported default", "a set of models"])
+def test_a_publisher_refuses_an_unsupported_object_instead_of_stripping_it(memory, value):
+    fields = {"budget": value}
+    events = [
+        SessionEvent(user="eve", session="refused", type="seen", body=fields),
+        [SessionEvent(user="eve", session="refused", type="seen", body=fields)],
+        MemoryEvent(user="eve", text="one", metadata=fields),
+        TurnEvent(user="eve", conversation="chat", messages=[{"role": "user", "text": "Hi", "metadata": fields}]),
+    ]
+    with memory.publisher() as publisher:
+        for event in events:
+            with pytest.raises(producers.Invalid, match="JSON"):
+                publisher.publish(event)
