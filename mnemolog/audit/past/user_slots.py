@@ -59,7 +59,7 @@ class _ReplaySize:
         self._stored_bytes -= freed_bytes
         self._erased_bytes += freed_bytes + byte_count
         if self._erased_bytes > MAX_ERASED_MIB << 20:
-            message = f"this user's erasures take up more than {MAX_ERASED_MIB} MiB in the log, {_ADVICE}"
+            message = f"erasures take up more than {MAX_ERASED_MIB} MiB in this user's slots of the log, {_ADVICE}"
             raise ReplayTooLarge(message)
 
     def check(self) -> None:

@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.audit.past import user_slots
 from mnemolog.audit.past.state_at import Moment
+from mnemolog.client import TooLarge
 from mnemolog.domain.values.streams import own_id
 from tests.support.audit.routes import audits_of
 from tests.support.pipeline import Pipeline
@@ -29,3 +31,15 @@ def test_erasures_have_only_their_own_limit(monkeypatch):
     monkeypatch.setattr(user_slots, "MAX_ERASED_MIB", 0)
     with pytest.raises(user_slots.ReplayTooLarge, match="erasures take up"):
         replay()
+
+
+def test_the_erasure_of_a_whole_session_counts_towards_the_limit_on_erasures(monkeypatch):
+    monkeypatch.setattr(user_slots, "MAX_ERASED_MIB", 0)
+    with Memory(":memory:", model="hashing") as memory:
+        session = memory.session("run", user="ida")
+        session.add("tick")
+        assert len(memory.replay(user="ida").events) == 1
+
+        session.delete()
+        with pytest.raises(TooLarge, match="erasures take up"):
+            memory.replay(user="ida")
