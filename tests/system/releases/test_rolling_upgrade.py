@@ -268,15 +268,18 @@ def assert_nothing_is_replayed(stack, router):
     assert asyncio.run(count_commands(cluster, "early-bird")) == 1
 
 
-def assert_only_old_snapshots_are_rebuilt(stack, before, after):
-    """A new sequencer replays in the old one's folder, whose snapshots lack expiry marks. Views and vectors stay."""
+def assert_only_old_snapshots_are_rebuilt(stack, before, after, commit):
+    """Start a new sequencer on the old snapshots. Those from before 0.9.0 lack expiry marks, and are rebuilt."""
     folder = before["sequencer"].log.with_suffix("")
     assert len(list(folder.glob("snapshots/*.db"))) == stack.cluster.partitions
     after["sequencer"].stop()
     successor = stack.start("worker", "sequencer", data=folder).wait_ready()
-    until(lambda: "replaying all facts: it has a different format" in successor.log.read_text())
+    logs = set(stack.folder.glob("*.log"))
+    if commit != "5c20a730":
+        until(lambda: "replaying all facts: it has a different format" in successor.log.read_text())
+        logs.remove(successor.log)
 
-    for log in set(stack.folder.glob("*.log")) - {successor.log}:
+    for log in logs:
         assert not re.findall(
             r".*(?:all facts are replayed|replaying all|(?:is|are) rebuilt|log no longer has).*", log.read_text()
         )
@@ -335,7 +338,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         if commit in WITH_QDRANT:
             assert_nothing_is_replayed(stack, after["router"])
         if commit in {*WITH_TURNS, "98a79b85", "a7fbf969"}:
-            assert_only_old_snapshots_are_rebuilt(stack, before, after)
+            assert_only_old_snapshots_are_rebuilt(stack, before, after, commit)
         if check_agent:
             check_agent()
         assert sorted(list_stored(url)) == sorted(acknowledged.read_text().split())
