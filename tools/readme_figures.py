@@ -9,12 +9,12 @@ _LIST = """\
 - Given about 1,000 tokens recalled by mnemolog, a model answered {right:.0%} of held-out LoCoMo questions correctly,
   compared with {peer_right:.0%} using LanceDB's hybrid search (one run, release 0.6.0). The results are model-labelled
   by a [lenient judge](docs/reference/measurements.md#answers), so don't compare them with other published scores.
-- On Kafka, a published turn is readable after a median of {kafka_ms:.0f} ms, at ten turns per second on two slow
-  cores (0.9.0).
-- In embedded mode with 10,000 messages, recalling and storing a turn takes {turn_ms:.0f} ms (0.8.0).
+- On Kafka, a published turn is readable after a median of {kafka_ms:.0f} ms, at ten turns per second on two cores.
+- In embedded mode with 10,000 messages, recalling and storing a turn takes {turn_ms:.0f} ms.
 - [Simpler stores](docs/reference/measurements.md#compared-with-other-stores) can be faster. chromadb usually
   searches faster and needs less memory and disk, and LanceDB handles short turns faster.
-  [quix-streams](docs/reference/measurements.md#the-pipeline) uses less CPU time to sequence messages."""
+  At similar latency, [quix-streams](docs/reference/measurements.md#the-pipeline) uses more CPU time than mnemolog
+  at 5 turns per second, but less at 50."""
 
 
 def render_list(docs: Path) -> str:
