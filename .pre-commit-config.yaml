@@ -1,5 +1,5 @@
-# The tools of `make check`, from the same .venv and so at the same versions; nothing is downloaded.
-# Once: `make check` (makes .venv), then `.venv/bin/python -m pre_commit install`.
+# Runs the `make check` tools from .venv, so the versions match and nothing is downloaded. To set it up, run
+# `make check` and then `.venv/bin/python -m pre_commit install`.
 minimum_pre_commit_version: "4.0.0"
 repos:
   - repo: local

@@ -1,8 +1,7 @@
-# Everything a developer does here. `make` alone lists it.
+# Development tasks. Run `make` to list them.
 #
-# Each target runs inside .venv, which holds the exact versions of constraints.txt. It is made on first use and grows
-# with what is asked of it: `make demo` needs the server and both SDKs, `make test` all development tools, and only
-# `make test-all` PyTorch. uv installs, several times faster than pip; it comes into .venv as well.
+# Targets run in .venv, with the versions pinned in constraints.txt. uv installs dependencies on demand: the server and
+# SDKs for `make demo`, the development tools for `make test`, and PyTorch for `make test-all`.
 #
 #   PYTHON=python3.12 make test          another interpreter (3.11 or newer)
 #   UV_DEFAULT_INDEX=https://… make test another package registry
@@ -16,7 +15,7 @@ DATA ?= ./mnemolog-data
 NIGHT ?= $(shell date -u +%Y%m%d)
 ARGS ?=
 
-# The tests start hundreds of processes. Without bytecode, each would compile its libraries anew.
+# The tests start hundreds of processes, so cache bytecode to avoid recompiling the libraries in each.
 unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
@@ -25,7 +24,7 @@ SERVER := $(VENV)/.server
 READY := $(VENV)/.ready
 MODELS := $(VENV)/.models
 PYTEST := $(PY) -m pytest --dist loadgroup
-# Many slow tests wait more than they compute, so a long run has one process more than there are cores.
+# Many slow tests spend most of their time waiting, so use one more process than there are cores.
 LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) --maxprocesses 6 \
 	--hypothesis-profile=thorough --instafail --timings=build/test-timings.tsv
 
@@ -98,7 +97,7 @@ docs: $(READY) ## Regenerate the reference pages and schemas
 
 site: $(READY) ## Build the documentation as a site, into build/site
 	@$(PY) -m tools.site build/pages
-	@NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build --strict # with --quiet it would count no warnings
+	@NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build --strict # --quiet would stop --strict from counting warnings
 	@echo 'build/site/index.html'
 
 constraints: $(READY) ## Regenerate constraints.txt for all platforms (ARGS=--upgrade upgrades the pins)
@@ -109,7 +108,7 @@ clean: ## Remove the environment, caches and build results (never a data folder)
 	rm -rf $(VENV) .mypy_cache .pytest_cache .ruff_cache .hypothesis build dist
 	find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
 
-# uv waits as long as a large wheel on a slow line takes.
+# The long timeout allows for large wheels on slow connections.
 INSTALL = UV_HTTP_TIMEOUT=300 $(PY) -m uv pip install --python $(PY) --quiet \
 	--constraint constraints.txt --build-constraint constraints.txt
 
@@ -125,11 +124,11 @@ $(SERVER): pyproject.toml constraints.txt
 	@$(PY) -m mnemolog.runtime.cli models get >/dev/null
 	@touch $@
 
-# The agents' frameworks that mnemolog.integrations has a module for.
+# The agent frameworks that mnemolog.integrations supports.
 FRAMEWORKS := anthropic,google-adk,langchain,langgraph,openai-agents,strands
 
-# Kafka and Redis, which tests and the local stack need, come meanwhile: Kafka's jars by Maven, where Java is, and
-# Debian's Redis by apt, if there is none.
+# Download Kafka (with Maven) and Redis (with apt, if it is missing) in the background. The tests and the local stack
+# need them.
 $(READY): $(SERVER)
 	@echo 'Adding the development tools, once.' >&2
 	@$(PY) -c 'from deploy.stack.kafka import libraries; libraries()' 2>/dev/null & \

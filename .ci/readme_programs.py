@@ -11,7 +11,7 @@ EXPECTED = ("Lives in Oslo.", "I'm vegan.")
 
 
 def list_programs() -> list[tuple[str, str]]:
-    """Return each program with a text that it must print. Raises ValueError if the numbers of both differ."""
+    """Pair each program with its expected output. Raises ValueError if the counts differ."""
     programs = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     return list(zip(programs, EXPECTED, strict=True))
 

@@ -1,4 +1,4 @@
-# mnemolog's distributed runtime on one machine: Kafka, Redis, Qdrant, a worker of each role, a gateway.
+# Runs the distributed runtime on one machine: Kafka, Redis, Qdrant, one worker per role, and a gateway.
 #
 #   docker compose -f deploy/compose.yaml up --build --wait                 serves http://127.0.0.1:8080
 #   docker compose -f deploy/compose.yaml run --rm --build demo             runs the demo on it
@@ -7,15 +7,15 @@
 #   docker compose -f deploy/compose.yaml exec gateway mnemolog clients create --tenant acme
 #   docker compose -f deploy/compose.yaml down                              keeps the volumes; `down --volumes` does not
 #
-# The single broker keeps only one copy of the data, so use this for development and tests, and deploy/kubernetes
-# otherwise.
-# More processes of a role: `up --scale sequencer=2 --scale projector=2`; they share the partitions.
+# The single broker has no replication, so use this only for development and tests. For production, see
+# deploy/kubernetes. To add workers, use `up --scale sequencer=2 --scale projector=2`.
 #
-# Choose VIEWS before the first start: after a change, no erasure reaches the rows in the other store.
-# `down` orphans the unnamed volumes, such as the sequencers' snapshots, which hold ids and no texts. The next `up`
-# rebuilds them, and only `docker volume prune` removes the old ones.
-# A health check with a space in an argument is written as CMD-SHELL, because Podman 5 splits those of CMD at spaces.
-# The checks use no proxy, because an engine may pass the host's proxy variables to every container.
+# Choose VIEWS before the first start, because erasures do not reach the previous store after a switch. `down` orphans
+# unnamed volumes, such as the sequencer snapshots, which contain ids but no text. The next `up` rebuilds them, and
+# `docker volume prune` removes the old ones.
+#
+# Health checks with spaces in an argument use CMD-SHELL, because Podman 5 splits CMD arguments at spaces. They bypass
+# proxies, because the container engine may pass on the host's proxy variables.
 
 name: mnemolog
 
@@ -35,7 +35,7 @@ x-settings: &settings
 
 x-mnemolog: &mnemolog
   image: mnemolog:0.10.0-light
-  pull_policy: never  # `secrets` builds it, once
+  pull_policy: never  # the `secrets` service builds the image
   environment: *settings
   read_only: true
   tmpfs: [/tmp]
@@ -110,8 +110,8 @@ services:
       timeout: 3s
       retries: 6
 
-  # Keeps the rows on disk, in Redis' place, if VIEWS=kvrocks is set. Without old write-ahead logs, erased data leaves
-  # its files.
+  # Replaces Redis with on-disk storage if VIEWS=kvrocks is set. Old write-ahead logs are not kept, because they contain
+  # erased data.
   kvrocks:
     image: apache/kvrocks:2.14.0
     profiles: [kvrocks]
@@ -151,7 +151,7 @@ services:
       timeout: 3s
       retries: 6
 
-  # Creates the key for access tokens, which only gateways get, and the token for metrics. Volumes keep them.
+  # Creates the access token key (for gateways only) and the metrics token, and stores them in volumes.
   secrets:
     <<: *mnemolog
     build: &build
@@ -163,7 +163,7 @@ services:
       - -c
       - |
         import pathlib, secrets
-        pathlib.Path("/secrets/token-key").unlink(missing_ok=True)  # where everybody could read it, before
+        pathlib.Path("/secrets/token-key").unlink(missing_ok=True)  # the old location, which every service could read
         for name in ("/signing/token-key", "/secrets/metrics-token"):
             path = pathlib.Path(name)
             if not path.exists():
@@ -187,7 +187,7 @@ services:
     <<: *worker
     command: [mnemolog, worker, router]
 
-  # Each container has a volume of its own for /data, which Compose keeps when it replaces the container.
+  # Each container has its own /data volume, which Compose keeps when it replaces the container.
   sequencer:
     <<: *worker
     volumes: ["secrets:/secrets:ro", /data]
@@ -202,14 +202,14 @@ services:
     <<: *worker
     command: [mnemolog, worker, vectors]
 
-  # One process is enough; a second one would only send the same commands again. The volume keeps the time of the last
+  # One process is enough, because a second would only send duplicate commands. The volume stores the time of the last
   # sweep.
   retention:
     <<: *worker
     command: [mnemolog, worker, retention]
     volumes: ["secrets:/secrets:ro", "retention:/data"]
 
-  # Takes the language model from the variables of your shell.
+  # Reads the language model settings from your shell's environment.
   extraction:
     <<: *worker
     profiles: [extraction]
@@ -273,8 +273,7 @@ services:
       timeout: 3s
       retries: 6
 
-  # Without a login, anybody on this machine can view the dashboard, but nobody can change it: there is no
-  # administrator.
+  # Anyone on this machine can view the dashboard without logging in. There is no administrator, so it is read-only.
   grafana:
     image: grafana/grafana:12.1.0
     profiles: [watch]

@@ -40,7 +40,7 @@ create_program_client() {
       --rolename mnemolog.program
     SECRET=$(kcadm.sh get "clients/$ID/client-secret" -r main \
       --fields value --format csv --noquotes)
-    # The answer's access_token goes into the header Authorization: Bearer …
+    # Send the returned access_token in the header `Authorization: Bearer …`.
     curl https://id.example.org/realms/main/protocol/openid-connect/token \
       -d grant_type=client_credentials -d client_id=support-bot -d "client_secret=$SECRET"
 }

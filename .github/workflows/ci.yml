@@ -21,17 +21,17 @@ jobs:
     name: Tests (${{ matrix.part }})
     if: github.ref_type != 'tag'
     runs-on: ubuntu-latest
-    timeout-minutes: 90 # .ci/run begins no slow test after 82.
+    timeout-minutes: 90 # .ci/run starts no slow tests after 82 minutes.
     strategy:
       fail-fast: false
       matrix:
         part: [units, servers, others]
     env:
-      TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
+      TEST_REQUIRE_SANDBOX: "1" # Fail the hook tests instead of skipping them.
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
+          fetch-depth: 0 # The upgrade tests check out earlier releases.
           persist-credentials: false
       - uses: ./.github/actions/set-up-tests
       - run: bash .ci/run ${{ matrix.part }}

@@ -1,4 +1,4 @@
-# Looks for new faults with each day's seeds and order. No merge or release waits for it.
+# Looks for new bugs by changing the seeds and test order daily. It does not block merges or releases.
 name: Nightly
 
 on:
@@ -15,11 +15,11 @@ jobs:
     timeout-minutes: 360
     env:
       UV_TORCH_BACKEND: cpu
-      TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
+      TEST_REQUIRE_SANDBOX: "1" # Fail the hook tests instead of skipping them.
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
+          fetch-depth: 0 # The upgrade tests check out earlier releases.
           persist-credentials: false
       - uses: ./.github/actions/set-up-tests
       - run: make test-nightly

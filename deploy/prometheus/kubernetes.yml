@@ -1,5 +1,5 @@
-# The job for the pods of deploy/kubernetes. Add it to your Prometheus, which needs the rights to list these pods and to
-# read the token. Jobs that find pods by annotations send no token, and are refused.
+# The scrape job for deploy/kubernetes. Prometheus needs permission to list the pods and read the token.
+# Annotation-based jobs do not send the token, so they are rejected.
 scrape_configs:
   - job_name: mnemolog
     authorization:

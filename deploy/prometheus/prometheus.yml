@@ -1,4 +1,4 @@
-# Prometheus' configuration for deploy/compose.yaml. All processes of a role are found by its name in the network.
+# The Prometheus configuration for deploy/compose.yaml. Each role's processes are discovered through DNS.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

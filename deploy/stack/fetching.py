@@ -1,4 +1,4 @@
-"""A lock for downloads that several processes need, because tests run in parallel."""
+"""A lock that stops parallel test processes from downloading the same files."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""A Kafka without Docker, for tests and the local stack: one broker, or several that keep copies of everything.
+"""Run a Kafka broker or a replicated cluster without Docker, for tests and the local stack.
 
 1. Maven downloads the jars once, from the `pom.xml` beside this file.
-2. A folder is formatted once. A broker that is started on it again has all its data.
-3. `start` returns when the broker answers. Its log is `kafka.log` in the folder.
-4. With a `Login`, all clients need TLS and a password, even the broker itself.
-5. Each of several brokers is also a controller. A broker answers only once a majority of them runs.
+2. The data folder is formatted once, so a restarted broker keeps its data.
+3. `start` returns once the broker responds. The broker logs to `kafka.log` in the folder.
+4. With a `Login`, all clients, including the broker itself, need TLS and a password.
+5. In a cluster, each broker is also a controller, and only responds once a majority is running.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _SETTINGS = {
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL",
     "controller.listener.names": "CONTROLLER",
     "broker.heartbeat.interval.ms": "500",
-    "broker.session.timeout.ms": "2000",  # a killed broker's successor waits until this has passed
+    "broker.session.timeout.ms": "2000",  # a restarted broker must wait for this timeout
     "offsets.topic.replication.factor": "1",
     "offsets.topic.num.partitions": "4",
     "transaction.state.log.replication.factor": "1",
@@ -53,7 +53,7 @@ _REPLICATION_SETTINGS = {
     "transaction.state.log.replication.factor": "3",
     "transaction.state.log.min.isr": "2",
 }
-"""The settings with which Kafka's own topics survive a broker's failure: Kafka's defaults and its manual's advice."""
+"""Kafka's recommended settings, which let its internal topics survive the loss of a broker."""
 _LOG4J = """\
 status = WARN
 appender.out.type = Console
@@ -66,12 +66,12 @@ rootLogger.appenderRef.out.ref = out
 
 
 class CannotStart(Exception):
-    """The broker cannot run on this machine; the text says why."""
+    """The broker cannot run on this machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Users with their passwords; OAUTHBEARER needs none. Files are PEM; `ca` signs the clients' certificates."""
+    """A broker's users, passwords and PEM files. OAUTHBEARER needs no password. `ca` signs client certificates."""
 
     certificate: Path
     """A file with the broker's certificates and their key."""
@@ -81,7 +81,7 @@ class Login:
 
     @property
     def settings(self) -> Mapping[str, str]:
-        """The broker's settings. It logs in to itself as the first user."""
+        """The broker's settings. Inter-broker connections log in as the first user."""
         name, password = next(iter(self.users.items()))
         users = " ".join(f'user_{user}="{secret}"' for user, secret in self.users.items())
         module = "org.apache.kafka.common.security"
@@ -95,7 +95,7 @@ class Login:
             ),
             "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config": scram,
             "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": scram,
-            # Kafka's default validator takes unsigned tokens, and checks their subject and times.
+            # Kafka's default validator accepts unsigned tokens, and checks their subject and timestamps.
             "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config": (
                 f'{module}.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="{name}";'
             ),
@@ -150,10 +150,9 @@ def free_port() -> int:
 
 
 def reserve_port(port: int) -> int:
-    """Keep the system from giving a port to others for about a minute; 0 asks for any. Raises OSError if it is in use.
+    """Reserve a port for about a minute, or any free port if `port` is 0. Raises OSError if it is in use.
 
-    The side that closes a connection first stays in TIME_WAIT. Only a server that names the port, with SO_REUSEADDR as
-    servers do, can bind it then.
+    This leaves the port in TIME_WAIT, so only a server that requests it explicitly with SO_REUSEADDR can bind it.
     """
     with socket.create_server((_HOST, port)) as listener, socket.create_connection(listener.getsockname()):
         listener.accept()[0].close()
@@ -162,7 +161,7 @@ def reserve_port(port: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A broker's place in a cluster: its number, from 1, the ports of all controllers, and the cluster's id."""
+    """A broker's position in a cluster: its number (from 1), the controller ports and the cluster id."""
 
     number: int
     controllers: Sequence[int]
@@ -170,17 +169,16 @@ class Node:
 
     @property
     def voters(self) -> str:
-        """The controllers, as Kafka's settings name them."""
+        """The controllers, formatted for `controller.quorum.voters`."""
         return ",".join(f"{number}@{_HOST}:{port}" for number, port in enumerate(self.controllers, 1))
 
 
 def _make_cluster_id() -> str:
-    """Return a new id for a cluster."""
     return base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
 
 
 class Broker:
-    """A broker and its folder. After `kill`, which is kill -9, `start` continues with the same folder and port."""
+    """A Kafka broker. After `kill`, `start` restarts it with the same folder and port."""
 
     def __init__(
         self,
@@ -192,7 +190,10 @@ class Broker:
         jars: Path | None = None,
         node: Node | None = None,
     ) -> None:
-        """Set up a broker. `settings` extend the defaults, `node` is its place in a cluster. Raises CannotStart."""
+        """Configure a broker.
+
+        `settings` overrides the defaults, and `node` places it in a cluster. Raises CannotStart.
+        """
         java = shutil.which("java")
         if java is None:
             message = "java is not on the path: Kafka needs 17 or newer"
@@ -219,7 +220,7 @@ class Broker:
 
     @property
     def pid(self) -> int | None:
-        """The id of the broker's process, or None if it does not run."""
+        """The broker's process id, or None if it is not running."""
         return self._process.pid if self._process else None
 
     def start(self) -> None:
@@ -247,7 +248,7 @@ class Broker:
             time.sleep(0.1)
 
     def stop(self) -> None:
-        """Stop the broker; kill it if that takes longer than half a minute."""
+        """Stop the broker, and kill it if that takes more than 30 seconds."""
         if self._process is None:
             return
         self._process.terminate()
@@ -256,7 +257,7 @@ class Broker:
         self.kill()
 
     def kill(self) -> None:
-        """Kill the broker, as a power loss would (kill -9)."""
+        """Kill the broker with SIGKILL, to simulate a crash."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -281,7 +282,7 @@ class Broker:
         (self.folder / "log4j2.properties").write_text(_LOG4J, "utf-8")
 
     def _format(self) -> None:
-        # One in 64 ids begins with a dash, which `-t ID` would take for another option.
+        # One in 64 ids starts with a dash, which `-t ID` would parse as an option.
         arguments = ["format", f"--cluster-id={self._node.cluster}", "-c", str(self.folder / "server.properties")]
         arguments += self._login.scram if self._login else []
         command = self._command("kafka.tools.StorageTool", *arguments)
@@ -294,7 +295,7 @@ class Broker:
         return [*self._java, main, *arguments]
 
     def _is_answering(self) -> bool:
-        """Ask for the supported requests (ApiVersions), as all clients do first; return whether the broker answers."""
+        """Return whether the broker responds to an ApiVersions request."""
         # The header has the API key 18, version 0, a correlation id, and -1 for no client id.
         request = struct.pack(">hhih", 18, 0, 1, -1)
         try:
@@ -316,7 +317,7 @@ class Broker:
 
 
 def start_cluster(folder: Path, count: int = 3, settings: Mapping[str, str] | None = None) -> Sequence[Broker]:
-    """Return the brokers of one cluster, started, each with a folder in this one. Raises CannotStart."""
+    """Start a cluster and return its brokers, each in its own subfolder. Raises CannotStart."""
     controllers = [free_port() for _ in range(count)]
     cluster = _make_cluster_id()
     settings = {**_REPLICATION_SETTINGS, **(settings or {})}

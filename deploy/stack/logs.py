@@ -1,4 +1,4 @@
-"""Follow the logs of the stack's workers and gateway, whose warnings nobody would look for in a file."""
+"""Follow the worker and gateway logs, so that their warnings appear in the terminal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ The request log and Kafka's clients are left out, because they also warn during 
 
 
 class LogFollower:
-    """Reads what is appended to the log files of a folder from now on."""
+    """Reads new lines as they are appended to a folder's log files."""
 
     def __init__(self, folder: Path) -> None:
         """Skip what earlier runs have logged."""
@@ -22,7 +22,7 @@ class LogFollower:
         self._offsets = {path: path.stat().st_size for path in folder.glob("*.log")}
 
     def read_warnings(self) -> Iterator[str]:
-        """Yield the new warnings and errors, each as a line that begins with its file's name."""
+        """Yield new warnings and errors, each prefixed with its file name."""
         for path in sorted(self._folder.glob("*.log")):
             for line in self._read_new_lines(path):
                 if _WARNING.match(line):

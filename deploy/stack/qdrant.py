@@ -20,7 +20,6 @@ class Qdrant:
     """A single server that only listens on the loopback address, and sends no telemetry."""
 
     def __init__(self, program: Path, folder: Path) -> None:
-        """Create the folder if necessary."""
         folder.mkdir(parents=True, exist_ok=True)
         self._program = program.absolute()
         self._folder = folder.absolute()
@@ -56,13 +55,13 @@ class Qdrant:
             self._process.wait()
 
     def _make_environment(self) -> dict[str, str]:
-        """Return the settings of Qdrant's `config.yaml` as variables, which win over any installed file."""
+        """Return Qdrant's settings as environment variables, which override any installed `config.yaml`."""
         inherited = {name: value for name, value in os.environ.items() if not name.upper().startswith("QDRANT_")}
         return inherited | {
             "QDRANT__SERVICE__HOST": _HOST,
             "QDRANT__SERVICE__HTTP_PORT": str(self._port),
             "QDRANT__SERVICE__GRPC_PORT": str(free_port()),
-            "QDRANT__SERVICE__ENABLE_CORS": "false",  # It has no key, so any web page could read it.
+            "QDRANT__SERVICE__ENABLE_CORS": "false",  # without an API key, any web page could read the data
             "QDRANT__STORAGE__STORAGE_PATH": str(self._folder / "storage"),
             "QDRANT__STORAGE__SNAPSHOTS_PATH": str(self._folder / "snapshots"),
             "QDRANT__CLUSTER__ENABLED": "false",

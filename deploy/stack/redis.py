@@ -52,7 +52,7 @@ class Redis:
         raise CannotStart(message)
 
     def stop(self) -> None:
-        """Stop the server, which writes its file first."""
+        """Stop the server, which saves its data first."""
         if self._process is not None:
             self._process.terminate()
             self._process.wait()

@@ -1,6 +1,6 @@
-"""Find a Redis server: the one on the path, or Debian's, which apt downloads once.
+"""Find a Redis server on the PATH, or download Debian's with apt.
 
-Nothing is installed and no rights are needed: the packages are unpacked into `.stack`, like Kafka's jars.
+Downloaded packages are unpacked into `.stack` rather than installed, so root is not required.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _NAME = "redis-server"
 
 @cache
 def redis_program(*, tls: bool = False) -> Path:
-    """Return the program, with support for TLS if requested. Raises CannotStart with the reason."""
+    """Return the path of a Redis server, with TLS support if requested. Raises CannotStart."""
     on_path = shutil.which(_NAME)
     if on_path and (not tls or _supports_tls(Path(on_path))):
         return Path(on_path)
@@ -64,12 +64,12 @@ def _fetch(reason: str) -> None:
             f'#!/bin/sh\nhere=$(dirname "$0")\nLD_LIBRARY_PATH="$here/{libraries}" exec "$here/usr/bin/{_NAME}" "$@"\n'
         )
         script.chmod(0o755)
-        # The folder appears in one step, because other processes check for it without the lock.
+        # Rename the folder atomically, because other processes check for it without the lock.
         tree.rename(FOLDER)
 
 
 def _download(apt: str, folder: Path, reason: str) -> None:
-    """Download the packages, if necessary with separate package lists, because new machines have none."""
+    """Download the packages. If that fails, retry with private package lists, because new machines have none."""
     lists = [
         "-o",
         f"Dir::State={folder}/state",

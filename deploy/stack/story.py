@@ -1,4 +1,4 @@
-"""The story of `make demo-stack`: the demo's steps, with agents that publish to Kafka's topics."""
+"""The scenario for `make demo-stack`: the demo's steps, with agents publishing to Kafka."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _TENANT = "demo"
 
 
 def tell_story(url: str, kafka: str, prefix: str = "") -> None:
-    """Tell the story on a running stack, to which the environment's settings lead. Raises MnemologError."""
+    """Run the scenario on the stack that is configured in the environment. Raises MnemologError."""
 
     def connect(actor: str) -> Publisher:
         return Publisher(kafka, tenant=_TENANT, actor=actor, topic_prefix=prefix, inbox=True)
@@ -36,7 +36,7 @@ def tell_story(url: str, kafka: str, prefix: str = "") -> None:
 
 
 def _read_facts(kafka: str, topic: str) -> Iterator[object]:
-    """Yield the committed records of the facts from their start, as any consumer gets them."""
+    """Yield all committed facts from the start of the topic, using a plain Kafka consumer."""
     consumer = KafkaConsumer(
         bootstrap_servers=kafka,
         isolation_level="read_committed",

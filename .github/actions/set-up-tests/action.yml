@@ -11,7 +11,7 @@ runs:
       with:
         distribution: temurin
         java-version: "17"
-    - uses: mamba-org/setup-micromamba@v3 # .ci/programs takes Kvrocks, llama.cpp and Node from conda-forge.
+    - uses: mamba-org/setup-micromamba@v3 # .ci/programs installs Kvrocks, llama.cpp and Node from conda-forge.
       with:
         init-shell: none
     - shell: bash

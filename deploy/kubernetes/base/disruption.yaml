@@ -1,5 +1,5 @@
-# When nodes are drained, only one process of each role stops at a time. Retention has one process, which may be down
-# for a while.
+# When nodes are drained, only one process per role stops at a time. Retention runs a single process, and tolerates
+# downtime.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

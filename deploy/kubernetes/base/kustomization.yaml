@@ -19,8 +19,9 @@ resources:
   - service.yaml
   - disruption.yaml
   - network.yaml
-# Settings for all processes; change the addresses in an overlay. The name gets a hash, so a change restarts the pods.
-# You create the secrets `secrets`, and `signing`, which only gateways get (../../README.md).
+# Settings shared by all processes. Override the addresses in an overlay. The ConfigMap name includes a hash, so a
+# change restarts the pods. Create the `secrets` and `signing` secrets yourself (see ../../README.md). Only gateways use
+# `signing`.
 configMapGenerator:
   - name: settings
     literals:

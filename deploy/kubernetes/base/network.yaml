@@ -33,9 +33,9 @@ spec:
             matchLabels: {kubernetes.io/metadata.name: monitoring}
       ports: [{protocol: TCP, port: 8081}]
 ---
-# DNS, and the servers. Limit the latter to your addresses in an overlay. Port 4318 is for traces (OTLP over HTTP).
-# Many managed services use 9093 to 9098 for Kafka, and 6380 for Redis; the example overlay opens the ports of others.
-# Kvrocks listens on 6666.
+# Allows DNS and the backing servers. Restrict the server addresses in an overlay. Port 4318 is for OTLP traces, and
+# 6666 is for Kvrocks. Many managed services use 9093 to 9098 for Kafka and 6380 for Redis. See the example overlay for
+# other ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -55,7 +55,8 @@ spec:
         - {protocol: TCP, port: 6333}
         - {protocol: TCP, port: 4318}
 ---
-# Gateways fetch the keys of an OIDC issuer (MNEMOLOG_OIDC_ISSUER), and tokens for people who sign in there. Limit this to its address in an overlay.
+# Gateways fetch signing keys and user tokens from the OIDC issuer (MNEMOLOG_OIDC_ISSUER). Restrict this to the issuer's
+# address in an overlay.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -67,8 +68,9 @@ spec:
   egress:
     - ports: [{protocol: TCP, port: 443}]
 ---
-# Extraction, vectors and gateways ask models (MNEMOLOG_EXTRACT_URL, MNEMOLOG_EMBED_URL). Limit this to their addresses in an overlay.
-# If Kafka's login needs a token endpoint (MNEMOLOG_KAFKA_OAUTH_URL), allow that address for all pods.
+# Extraction workers, vector workers and gateways call model endpoints (MNEMOLOG_EXTRACT_URL, MNEMOLOG_EMBED_URL).
+# Restrict this to those addresses in an overlay. If Kafka authentication uses MNEMOLOG_KAFKA_OAUTH_URL, allow that
+# address for all pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -3,6 +3,6 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mnemolog
 resources: [../../base, scalers.yaml]
-patches:  # KEDA sets the number of replicas, so a rollout must not
+patches:  # remove the replica counts, because KEDA manages them
   - target: {name: projector|sequencer|router, kind: Deployment|StatefulSet}
     patch: '[{"op": "remove", "path": "/spec/replicas"}]'

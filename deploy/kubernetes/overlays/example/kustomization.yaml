@@ -1,10 +1,10 @@
-# Copy this folder, and enter your registry, your servers and the number of processes.
+# Copy this folder, and set your registry, servers and replica counts.
 #
 #   umask 077; openssl rand -hex 32 > token-key; openssl rand -hex 32 > metrics-token     or leave both secrets to your operator
 #   deploy/kubernetes/rollout.sh deploy/kubernetes/overlays/yours
 #
-# This example uses servers with TLS and a login. Leave out what your servers do not need. `mnemolog config check` with
-# the same settings lists contradictions.
+# This example uses TLS and authentication. Remove any settings that your servers do not need. Run
+# `mnemolog config check` with the same settings to find conflicts.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mnemolog
@@ -36,18 +36,18 @@ configMapGenerator:
 secretGenerator:
   - name: secrets
     files: [metrics-token, ca.pem, kafka-password, redis-password, qdrant-key]
-  - name: signing  # who has this key speaks for every client: only gateways see it
+  - name: signing  # this key can impersonate any client, so only gateways receive it
     files: [token-key]
-patches:  # for managed services; remove those that yours do not need
-  # The options of your service (docs/kafka/setup.md), here Confluent Cloud's. Without them, the job fails and
-  # rollout.sh stops. MSK Serverless and Redpanda take no --min-insync.
+patches:  # for managed services; remove any that you do not need
+  # Options for Confluent Cloud (see docs/kafka/setup.md for other services). Without them, the job fails and rollout.sh
+  # stops. Omit --min-insync for MSK Serverless and Redpanda.
   - target: {kind: Job, name: topics}
     patch: |
       - op: replace
         path: /spec/template/spec/containers/0/args
         value: [mnemolog, topics, create, --replication, "3", --min-insync, "2",
                 --accept, compression.type, --accept, min.cleanable.dirty.ratio]
-  # Ports that the base keeps closed. Aiven gives each service a five-digit port of its own.
+  # Opens ports that the base policy blocks. Aiven assigns each service its own five-digit port.
   - target: {kind: NetworkPolicy, name: servers}
     patch: |
       - op: add
@@ -56,5 +56,5 @@ patches:  # for managed services; remove those that yours do not need
           ports:
             - {protocol: TCP, port: 6378}  # Memorystore with TLS
             - {protocol: TCP, port: 10000}  # Azure Managed Redis
-            - {protocol: TCP, port: 8500, endPort: 8599}  # the nodes of its cluster
-            - {protocol: TCP, port: 443}  # tokens for Kafka's login: AWS STS for MSK's IAM, or an OAuth2 endpoint
+            - {protocol: TCP, port: 8500, endPort: 8599}  # Azure's cluster nodes
+            - {protocol: TCP, port: 443}  # Kafka login tokens (AWS STS for MSK IAM, or OAuth2)
