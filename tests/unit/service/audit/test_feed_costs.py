@@ -1,0 +1,176 @@
+"""The change feed reads about as much as it returns, and its pages have a size limit."""
+
+import asyncio
+import json
+import random
+from functools import partial
+
+import pytest
+
+from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, EventOwner
+from mnemolog.domain.aggregates.session_commands import NamedEventChange
+from mnemolog.domain.ports.changes import ChangeFilter
+from mnemolog.domain.values.streams import own_id
+from mnemolog.service import paging
+from mnemolog.service.audit import change_feed, event_types, newest_first
+from tests.support.audit.feeds import ACME, open_feed, read_backwards, read_forwards
+from tests.support.doubles.log import MemoryLog
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_event, delete_event, expire, update_events
+
+pytestmark = pytest.mark.unit
+of_type = partial(ChangeFilter, "acme", frozenset(), "", None, ACME.period)
+
+
+class CountingLog(MemoryLog):
+    records_read = 0
+
+    async def facts(self, partition, start, limit):
+        records = await super().facts(partition, start, limit)
+        self.records_read += len(records)
+        return records
+
+
+class Session:
+    """A session with events of the type `order.shipped`."""
+
+    def __init__(self, events):
+        self.pipeline = Pipeline(log=CountingLog)
+        self.pipeline.say(add_event(count=events))
+        self.space, self.id, *_ = (own_id(record.headers["stream"]) for record in self.pipeline.facts(0))
+
+    def update(self, sequence, **fields):
+        change = NamedEventChange(named=True, sequence_id=sequence, **fields)
+        self.pipeline.say(update_events(self.space, self.id, change))
+
+    def find_latest_cursor(self):
+        return asyncio.run(open_feed(self.pipeline).page(ACME, None, 1)).after
+
+    def count_reads(self, read):
+        """Return the kinds of the entries on a page, and the number of records that were read for it."""
+        feed = open_feed(self.pipeline)
+        self.pipeline.log.records_read = 0
+        page = asyncio.run(read(feed))
+        return [entry["what"] for entry in page.entries], self.pipeline.log.records_read
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda session: session.update(0, body={"seen": True}), ["event-updated"]),
+        (lambda session: session.update(0, type="order.shipped"), ["event-updated"]),
+        (lambda session: session.pipeline.say(delete_event(session.space, session.id, 0)), ["event-deleted"]),
+    ],
+    ids=["new body", "the wanted type", "deletion"],
+)
+def test_a_poll_by_type_does_not_read_back_to_an_old_event(change, expected):
+    session = Session(100)
+    cursor = session.find_latest_cursor()
+    change(session)
+
+    kinds, records_read = session.count_reads(lambda feed: feed.poll(of_type("order.shipped"), cursor, 100))
+    assert kinds == expected
+    assert records_read < 5
+
+
+def test_a_poll_by_type_does_not_search_for_an_erased_event():
+    session = Session(100)
+    cursor = session.find_latest_cursor()
+    session.update(0, body={"seen": True})
+    session.pipeline.say(expire("session", session.id, session.pipeline.now + 1, sequences=[0]))
+
+    kinds, records_read = session.count_reads(lambda feed: feed.poll(of_type("order.shipped"), cursor, 100))
+    assert kinds == ["erased"]
+    assert records_read < 10
+
+
+def test_an_old_event_that_was_updated_again_costs_only_the_later_changes():
+    session = Session(150)
+    session.update(0, body={"step": 1})
+    cursor = session.find_latest_cursor()
+    session.update(0, body={"step": 2})
+
+    kinds, records_read = session.count_reads(lambda feed: feed.page(of_type("order.shipped"), cursor, 1))
+    assert kinds == ["event-updated"]
+    assert records_read < 20
+
+
+@pytest.mark.parametrize("batch", [1, 3, 256])
+def test_the_type_filter_matches_a_plain_list_for_any_batch_size(batch, monkeypatch):
+    monkeypatch.setattr(change_feed, "_RECORDS_PER_READ", batch)
+    monkeypatch.setattr(event_types, "_FIRST_READ_RECORDS", 1)
+    session, dice = Session(4), random.Random(batch)
+    types, expected = ["order.shipped"] * 4, []
+    for step in range(30):
+        sequence, new_type = dice.randrange(4), dice.choice([None, None, None, "refund", "void"])
+        session.update(sequence, body={"step": step}, **({"type": new_type} if new_type else {}))
+        if "refund" in {types[sequence], new_type}:
+            expected.append(step)
+        types[sequence] = new_type or types[sequence]
+
+    feed = open_feed(session.pipeline)
+    forwards = [entry for _, entry in read_forwards(feed, "start", of_type("refund"))]
+    backwards = read_backwards(feed, of_type("refund"), limit=batch)
+    assert expected
+    for entries in (forwards, backwards[::-1]):
+        assert [entry["fields"]["body"]["step"] for entry in entries] == expected
+
+
+def test_appends_of_other_types_are_not_decoded(monkeypatch):
+    feed = open_feed(Session(50).pipeline)
+    for module in (change_feed, event_types):
+        monkeypatch.setattr(module, "decode_fact", None)
+    assert read_backwards(feed, of_type("refund")) == []
+
+
+def store_large_events(partitions):
+    pipeline = Pipeline(partitions)
+    for number in range(12):
+        event = AgentEvent(session="run", agent="bot", type="result", body={"number": number, "text": "é" * 2_000})
+        pipeline.say(AddEvent(target=EventOwner(user=f"user-{number % 3}"), parts=(event,)))
+    return pipeline
+
+
+@pytest.mark.parametrize("partitions", [1, 4])
+@pytest.mark.parametrize("page_bytes", [100, 30_000])
+def test_a_page_ends_at_its_size_limit_in_both_directions(partitions, page_bytes, monkeypatch):
+    monkeypatch.setattr(paging, "PAGE_BYTES", page_bytes)
+    feed = open_feed(store_large_events(partitions))
+
+    backwards = [asyncio.run(feed.page(ACME, None, 100))]
+    while backwards[-1].before:
+        backwards.append(asyncio.run(feed.page(ACME, backwards[-1].before, 100)))
+    forwards = [asyncio.run(feed.poll(ACME, "start", 100))]
+    while forwards[-1].entries:
+        forwards.append(asyncio.run(feed.poll(ACME, forwards[-1].after, 100)))
+
+    for pages in (backwards, forwards):
+        events = [entry for page in pages for entry in page.entries if entry["what"] == "event-appended"]
+        assert sorted(entry["fields"]["body"]["number"] for entry in events) == list(range(12))
+        for page in pages:
+            size = len(json.dumps(page, ensure_ascii=False, separators=(",", ":")).encode())
+            assert size <= page_bytes or len(page.entries) <= 1
+
+
+def test_the_newest_page_buffers_few_large_records(monkeypatch):
+    monkeypatch.setattr(newest_first, "_BUFFER_BYTES", 10_000)
+    pipeline = store_large_events(1)
+    feed = open_feed(pipeline)
+    batches = []
+
+    async def take(_partition, records):
+        batches.append(sum(len(record.value) for record in records))
+        return [newest_first.LoggedItem(record.offset, 0, record) for record in records]
+
+    async def read_all():
+        ends = await newest_first.read_view_offsets(pipeline.store, 1)
+        reader, offsets = newest_first.NewestFirst(pipeline.log, pipeline.store, "acme", ends, 1_000, take), []
+        while record := await reader.peek():
+            offsets.append(record.offset)
+            reader.advance()
+        return offsets
+
+    offsets = asyncio.run(read_all())
+    assert offsets == sorted(set(offsets), reverse=True)
+    assert len(offsets) == len(read_backwards(feed))
+    assert max(batches) <= 10_000
