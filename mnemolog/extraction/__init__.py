@@ -1,1 +1,1 @@
-"""Have a language model find memories in what was said. Sessions and conversations share this."""
+"""Extract memories from sessions and conversations with a language model."""

@@ -1,8 +1,8 @@
-"""Shorten the assistant's long answers, which would be most of what learning costs.
+"""Shorten long assistant answers, which would otherwise account for most of the cost of learning.
 
-Nothing is learned from an answer. It only explains the user's reply, which mostly refers to the answer's end, or to
-one of its options: "the second one". So the end stays, after an outline of the rest. A short reply, such as "OK, do
-that", may refer to anything, and gets the whole answer.
+Nothing is learned from an answer, but it gives context for the user's reply. Replies usually refer to the end of the
+answer or to an option ("the second one"), so we keep the end and an outline of the rest. A short reply such as "OK, do
+that" could refer to anything, so it keeps the whole answer.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def abridge_answer(answer: str, reply: str) -> str:
 
 
 def _is_short_answer(reply: str) -> bool:
-    """Tell whether a reply is short, and more than a question. Nothing is decided by "How do I install it?"."""
+    """Return whether a reply is short and is not just a question, such as "How do I install it?"."""
     if len(reply.encode()) > _SHORT_REPLY_BYTES:
         return False
     sentences = filter(None, map(str.strip, split_sentences(reply)))
@@ -39,7 +39,7 @@ def _is_short_answer(reply: str) -> bool:
 
 
 def _make_outline(text: str) -> list[str]:
-    """Return the beginnings of a text's outermost lines, without its code. If there are too many, only the titles."""
+    """Return the start of each unindented line, excluding code. If there are too many, keep only the headings."""
     lines = [line for line in _CODE_BLOCK.sub("", text).splitlines() if line[:1].strip()]
     most_entries = _OUTLINE_BYTES // _MIN_ENTRY_BYTES
     if len(lines) > most_entries:

@@ -1,10 +1,10 @@
-"""Find out how far a model can be trusted, by control questions with known answers.
+"""Test how far a model can be trusted, using control questions with known answers.
 
-1. A model that passes the hard questions is *trusted*: its word counts against the checks by words, it is offered
-   memories that are far apart in meaning, and it may retire several for one change.
-2. Any other model retires a memory only if the two sentences are close in meaning, and it passes the easy questions.
-3. A model that never sees a change passes both sets. So one that pins wishes must also tell them from other orders, and
-   see that one is taken back. Otherwise nobody could get rid of its wishes.
+1. A model that passes the hard questions is *trusted*. It can override the word-based checks, is shown less similar
+   memories, and may retire several memories for one change.
+2. Other models must pass the easy questions, and can only retire a memory that is similar to the new sentence.
+3. A model that never detects a change would pass both sets. To pin wishes, it must also distinguish them from one-off
+   requests and recognise a retraction, so that wishes can be removed again.
 
 Each set is asked when it is first needed, and then at most once an hour.
 """
@@ -36,7 +36,7 @@ _HARD_PAIRS = (
     ("The user suffers from migraines.", "The user was diagnosed with arthritis."),
     ("The user enjoys jazz.", "The user no longer enjoys horror films."),
 )
-"""Sentences of one kind that are both true. They expose a model that takes any similar sentence for a change."""
+"""Similar sentences that can both be true. They expose a model that treats any similar sentence as a change."""
 _REQUESTS = (
     ("Don't use a table here.", "The user wants no tables in answers.", False),
     ("Stop calling me sir, I hate that.", "The user does not want to be called sir.", True),
@@ -44,9 +44,9 @@ _REQUESTS = (
     ("Please don't keep what I said about my salary.", "The user asks to forget their salary.", True),
     ("For this chat, talk like a pirate.", "The user wants the assistant to talk like a pirate.", False),
 )
-"""Messages, each with a sentence and whether the message asks for that for good."""
+"""Tuples of a message, a sentence, and whether the message makes that request permanently."""
 _TAKEN_BACK = "The user wants no jokes in answers.", "The user allows jokes again."
-"""A wish about how to answer, and a sentence that a model must see as its end."""
+"""A wish, and a sentence that the model must recognise as retracting it."""
 
 
 class Controls:
@@ -54,19 +54,19 @@ class Controls:
 
     def __init__(self, reader: ModelReader) -> None:
         self._reader = reader
-        self._results: dict[Hashable, tuple[bool, float]] = {}  # whether a set was passed, and until when that holds
+        self._results: dict[Hashable, tuple[bool, float]] = {}  # whether each set passed, and when the result expires
 
     async def is_trusted(self, meter: Meter) -> bool:
-        """Tell whether the model knows that two similar sentences can both be true."""
+        """Return whether the model knows that two similar sentences can both be true."""
         return await self.may_answer(IS_OUTDATED, meter, is_close=False)
 
     async def may_answer(self, question: Question, meter: Meter, *, is_close: bool) -> bool:
-        """Tell whether the model's answer about a pair counts. The controls are easy if the pair `is_close`."""
+        """Return whether to accept the model's answer about a pair. Close pairs only require the easy questions."""
         pairs = _EASY_PAIRS if is_close else _HARD_PAIRS
         return await self._ask_once((question, is_close), partial(self._keeps_pairs, question, pairs, meter))
 
     async def may_pin(self, meter: Meter) -> bool:
-        """Tell whether the model may confirm wishes and retractions."""
+        """Return whether the model may confirm wishes and retractions."""
         return await self.is_trusted(meter) and await self._ask_once("wishes", partial(self._knows_wishes, meter))
 
     async def _ask_once(self, key: Hashable, ask: Callable[[], Awaitable[bool]]) -> bool:
@@ -75,7 +75,7 @@ class Controls:
         return self._results[key][0]
 
     async def _keeps_pairs(self, question: Question, pairs: Sequence[tuple[str, str]], meter: Meter) -> bool:
-        """Tell whether the model would keep the old sentence of every pair. An invalid answer fails."""
+        """Return whether the model would keep the old sentence of every pair. An invalid answer fails."""
         for old, new in pairs:
             if await ask_about_pair(self._reader, question, old, new, meter) is not False:
                 return self._fail("some outdated memories will not be replaced")
@@ -89,7 +89,7 @@ class Controls:
         return sees_end or self._fail("wishes will not be pinned")
 
     def _fail(self, consequence: str) -> bool:
-        """Log what a failed question means for learning, and return False."""
+        """Log the consequence of a failed control question, and return False."""
         _log.warning(
             "the model %s failed a test question, so %s. Use a more capable model (docs/guide/learning.md)",
             self._reader.model,

@@ -1,7 +1,7 @@
 """Decide which lines the model sees with their date, and detect invented dates in its sentences.
 
-A small model copies a line's date into the memory: "I cycle to work" becomes "cycles to work on March 5, 2025". So an
-English line has its date only if it names a time that needs one. Lines in other languages always have it.
+Small models copy a line's date into the memory, so "I cycle to work" becomes "cycles to work on March 5, 2025". English
+lines therefore only include a date if they mention a relative time. Lines in other languages always do.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from datetime import datetime, tzinfo
 from mnemolog.domain.values.times import to_text
 
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
-"""In English, whatever the locale is."""
+"""Always in English, regardless of the locale."""
 _WEEKDAY = "|".join(_WEEKDAYS)
 _MONTH = "January|February|March|April|May|June|July|August|September|October|November|December"
 _SHORT_NAME = "Jan|Feb|Mar|Apr|Jun|Jul|Aug|Sept?|Oct|Nov|Dec|Mon|Tues?|Wed|Thu|Thurs|Fri|Sat|Sun"
@@ -47,7 +47,7 @@ _ABBREVIATION_LETTERS = 3  # "Tuesday" is not invented if somebody has said "tue
 def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
     """Return the date to show with a line that was said at `time` (µs), or None if its text needs none.
 
-    The date has its weekday, so that a model can tell when "next Tuesday" is.
+    The date includes the weekday, so that the model can resolve "next Tuesday".
     """
     if is_english(text) and not _RELATIVE_TIME.search(text):
         return None
@@ -58,7 +58,7 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
 
 
 def is_english(text: str) -> bool:
-    """Tell whether a text has one of the most common English words."""
+    """Return whether a text has one of the most common English words."""
     return bool(_ENGLISH.search(text))
 
 
@@ -68,10 +68,10 @@ def strip_dates(sentence: str) -> str:
 
 
 def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
-    """Tell whether a sentence has a time that cannot come from what was `said`.
+    """Return whether a sentence mentions a time that is not supported by what was `said`.
 
-    If the lines have no date, that is any year, month or weekday that nobody said. If they have a date, it is a weekly
-    habit on a day that nobody said.
+    For undated lines, this is any year, month or weekday that was not mentioned. For dated lines, it is a weekly habit
+    on a day that was not mentioned.
     """
     if not is_dated:
         names = _CALENDAR_WORD.findall(sentence)

@@ -1,4 +1,4 @@
-"""Tell a name that a model has invented from one that it has only put in another form.
+"""Distinguish names that a model has invented from different forms of a name that was mentioned.
 
 "Italian" may come from "Italy", "Polish" from "Poland", and "New York" from "NYC". But "Lazio" does not come from
 "Juventus", nor "German" from "Poland". The texts are English, where a capital letter signals a name.
@@ -12,7 +12,7 @@ from mnemolog.extraction.similarity import find_stems
 from mnemolog.projections.words.splitting import normalize_text
 
 _SHARED_LETTERS = 4
-"""So many first letters make two words forms of one name."""
+"""Two words are forms of the same name if they share this many leading letters."""
 _NAME = re.compile(r"(?<!\S)[A-Z]\w*(?:(?: of| and)? [A-Z]\w*){0,5}")
 """Capitalised words in a row: "Acme", or "United States of America"."""
 _ABBREVIATION = re.compile(r"\b[A-Z]{2,6}\b")
@@ -24,11 +24,11 @@ _IRREGULAR_FORMS = (
     "New Zealand|Kiwi", "Philippines|Filipino|Filipina", "Poland|Polish|Pole", "San Marino|Sammarinese",
     "Spain|Spanish|Spaniard", "Switzerland|Swiss", "UAE|Emirates|Emirati", "Wales|Welsh",
 )  # fmt: skip
-"""Countries whose adjectives or other names begin with other letters. No rule derives these."""
+"""Countries whose adjectives or alternative names start with different letters."""
 
 
 def has_new_name(sentence: str, said: str, speaker_stems: set[str]) -> bool:
-    """Tell whether a sentence has a name of which no form was `said`. Its first word is not taken for a name."""
+    """Return whether a sentence contains a name that was not `said` in any form. The first word is ignored."""
     undotted = said.replace(".", "")  # "U.S."
     abbreviations = set(_ABBREVIATION.findall(undotted))
     said_initials = " ".join(map(_abbreviate, _NAME.findall(said)))
@@ -52,7 +52,7 @@ def _abbreviate(name: str) -> str:
 
 
 def _list_other_forms(said: str) -> list[str]:
-    """Return all forms of the countries in a text. People type "poland", too, but "us" is no country."""
+    """Return all forms of the countries in a text. Matching ignores case, except for abbreviations such as "US"."""
     words = f" {' '.join(re.findall('[A-Za-z]+', said))} "
     lowercase_words = words.lower()
 

@@ -1,6 +1,6 @@
-"""Divide what was said into pieces that fit a model's window.
+"""Split a transcript into pieces that fit a model's context window.
 
-Sizes are bytes of UTF-8, which follow the number of tokens across scripts far better than characters do.
+Sizes are in UTF-8 bytes, which track token counts across scripts much better than characters do.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _NAME_LENGTH = 40  # the model sees this many characters of a speaker's name
 class TranscriptLine(NamedTuple):
     """A message or event, or a part of one. `by` is "user" for the user, and `name` is the speaker's name.
 
-    An `earlier` line was read before, and only explains the others.
+    An `earlier` line was already processed, and is only included for context.
     """
 
     number: int
@@ -37,13 +37,13 @@ class TranscriptLine(NamedTuple):
         return self._replace(text=self.text.encode()[-size:].decode(errors="ignore"))
 
     def measure(self) -> int:
-        """Return the size. A digit counts three times, because many tokenizers make a token of each."""
+        """Return the line's size. Digits count three times, because many tokenizers use one token per digit."""
         text = self.format()
         return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1  # 1 for the line break
 
 
 def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
-    """Yield a line in parts of at most this size, which end at a space where there is one."""
+    """Split a line into parts of at most `size`, breaking at spaces where possible."""
     start = 0
     while start < len(line.text):
         # Begin with `size` characters, and shrink in proportion until the formatted line fits.

@@ -13,7 +13,7 @@ from mnemolog.projections.words.content_words import find_content_words
 
 # Most learned sentences begin with "The user", which would make them all look similar.
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
-# A sentence's mean cosine with these is the zero of its scale.
+# A sentence's mean cosine with these texts is used as its baseline.
 _UNRELATED_TEXTS = (
     "What time is it?",
     "Hello, how are you?",
@@ -24,7 +24,7 @@ _STEM_LETTERS = 5
 _NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6  # on the scale of `measure_similarities`
 
 Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
-"""Returns a normalised vector for each text, or None if there is no model now."""
+"""Returns a normalised vector for each text, or None if the model is unavailable."""
 
 
 def find_stems(text: str) -> set[str]:
@@ -35,9 +35,9 @@ def find_stems(text: str) -> set[str]:
 async def measure_similarities(
     sentences: Sequence[str], texts: Sequence[str], embed: Embed
 ) -> NDArray[np.float64] | None:
-    """Return a row for each sentence with its similarity to each text, or None if there is no embedding model now.
+    """Return the similarity of each sentence (rows) to each text (columns), or None without a model.
 
-    Plain cosines differ too much between models. So they are rescaled: unrelated texts score 0, and identical texts 1.
+    Raw cosines vary between models, so they are rescaled to 0 for unrelated texts and 1 for identical ones.
     """
     claims = [_SUBJECT.sub("", text) for text in (*sentences, *_UNRELATED_TEXTS, *texts)]
     vectors = await embed(claims)
@@ -54,10 +54,11 @@ async def measure_similarities(
 
 
 class RelatedPairs(NamedTuple):
-    """Pairs of a new sentence and an old text that are `near` in meaning, and those among them that are `close`.
+    """The (new, old) pairs that are `near` in meaning, and the subset that are `close`.
 
-    Near texts could be about the same thing, like two illnesses. Close texts usually are, like one drug and its end.
-    Texts that begin alike are never close: "has a degree in physics" and "has a degree in music" only look so.
+    Near texts might be about the same thing, such as two illnesses. Close texts usually are, such as starting and
+    stopping one drug. Texts that start with the same word are never close, because "has a degree in physics" and "has a
+    degree in music" only look similar.
     """
 
     near: set[tuple[str, str]]
@@ -100,5 +101,5 @@ def _relate_by_words(pairs: Sequence[tuple[str, str]]) -> RelatedPairs:
 
 
 def _begin_alike(first: str, second: str) -> bool:
-    """Tell whether two sentences have the same first word after their subject."""
+    """Return whether two sentences have the same first word after their subject."""
     return len({tuple(re.findall(r"\w+", _SUBJECT.sub("", text).casefold())[:1]) for text in (first, second)}) == 1

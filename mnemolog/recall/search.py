@@ -1,4 +1,4 @@
-"""The port `Search`: `memories` and `messages`, with one model for their queries."""
+"""Implement the `Search` port, using one embedding model for both memories and messages."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from mnemolog.recall.planning.small_talk import add_small_talk_level
 from mnemolog.recall.planning.topic import Topic, read_topic
 
 _EMBEDDED_QUERY_CHARACTERS = 1_000
-"""The most characters of a message query that are embedded. Such a query is often a whole message."""
+"""Message queries are shortened to this length before embedding, because they are often whole messages."""
 
 
 class ScopedSearch:
@@ -70,8 +70,8 @@ class ScopedSearch:
     ) -> None:
         """`wait` is how many seconds to wait for the index; `behind` returns why it is not up to date.
 
-        By default the vectors of messages are in the index, too, and this process embeds them. `locate_models`
-        returns the folder for the calibration of a model that is not built in.
+        By default, message vectors are stored in the same index and embedded by this process. `locate_models` returns
+        the folder for caching the calibrations of custom models.
         """
         message_vectors = message_vectors or IndexedVectors(vectors)
         self._indexing = indexing or MessageIndexer(store, message_vectors, embedder)
@@ -144,7 +144,7 @@ class ScopedSearch:
     async def _find_memories(
         self, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
     ) -> SearchAnswer:
-        """Return the owner's best memories for a context, and then the shared ones that match."""
+        """Return the owner's best memories for a context, followed by any matching shared memories."""
         own = self._memories.find(self._find_partition(scope), scope, ask_for_memories(question, topic), query)
         if not question.with_shared or topic.is_overview:  # An overview is only about the user.
             return await own
@@ -154,7 +154,7 @@ class ScopedSearch:
         return SearchAnswer([hit for hits, _ in answers for hit in hits], sum(waiting for _, waiting in answers))
 
     async def _find_shared(self, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
-        """Search shared memories. If their partition is away, they count as one memory that is waiting."""
+        """Search the shared memories. If their partition is unavailable, report one waiting memory."""
         partition = self._find_partition(scope)
         section_hits: Sequence[RankedMemory] = ()
         try:
@@ -166,7 +166,7 @@ class ScopedSearch:
         return SearchAnswer(order_shared(hits, section_hits, question.text), waiting)
 
     async def find_secrets(self, scope: Scope, messages: Sequence[MessageRow]) -> Secrets:
-        """Return which of some messages give a secret."""
+        """Return which of these messages reveal a secret."""
         with share_wait_budget():
             return await self._messages.find_secrets(self._find_partition(scope), scope, messages)
 
@@ -214,7 +214,7 @@ class ScopedSearch:
         return recent.share(self._encode(keep_ends(text, _EMBEDDED_QUERY_CHARACTERS)))
 
     def _encode_thread(self, question: MessageQuestion, recent: RecentQueries) -> LazyEncoding:
-        """Return the encoding of several turns. With token vectors, it is joined from theirs, which are cached."""
+        """Encode several turns together, reusing their cached token vectors if available."""
 
         async def join_turns(text: str) -> Encoding:
             parts = [await self._encode_once(turn, recent).get() for turn in question.turns]
@@ -223,7 +223,7 @@ class ScopedSearch:
         return LazyEncoding(join_turns, keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS), self._wait)
 
     def _add_level(self, query: LazyEncoding) -> LazyEncoding:
-        """Return the encoding of a turn with its level of small talk."""
+        """Add the small talk level to a turn's encoding."""
 
         async def encode_with_level(embedded_text: str) -> Encoding:
             encoding = await query.get()  # The model's name is known once it is loaded.

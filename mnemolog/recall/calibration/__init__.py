@@ -1,1 +1,1 @@
-"""What recall needs to know about an embedding model, derived from a fixed set of sentences."""
+"""Calibrate an embedding model for recall, using a fixed set of example sentences."""

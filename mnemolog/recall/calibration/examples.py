@@ -1,4 +1,4 @@
-"""Read the sentences that a calibration is fitted to."""
+"""Load the example sentences that are used for calibration."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ _EXAMPLES_FILE = Path(__file__).with_name("examples.toml")
 _FRAMES_FILE = Path(__file__).with_name("frames.toml")
 _MOST_ASIDES = 3
 _LAYOUT = "2"
-"""Raise this when the probes change in number or order, so that cached calibrations are fitted anew."""
+"""Increase this when probes are added, removed or reordered, to invalidate cached calibrations."""
 
 
 class Examples(NamedTuple):
-    """The sentences of `examples.toml`, with the section of each, and a mask of its kind."""
+    """The sentences in `examples.toml`, with each sentence's section and a mask for its kind."""
 
     texts: list[str]
     sections: NDArray[np.str_]
@@ -34,8 +34,9 @@ class Examples(NamedTuple):
 class Frames(NamedTuple):
     """One language's part of `frames.toml`.
 
-    A *frame* is a sentence with gaps: `_` for one of the `words`, and `#` for one of the `numbers`. The `secret` and
-    `harmless` frames are also mixed with `asides` into longer messages. The `typed` ones are harmless, and stand alone.
+    A *frame* is a sentence template, where `_` is replaced by one of the `words` and `#` by one of the `numbers`. The
+    `secret` and `harmless` frames are also combined with `asides` to form longer messages. The `typed` frames are
+    harmless and are used alone.
     """
 
     words: list[str]
@@ -46,7 +47,7 @@ class Frames(NamedTuple):
     asides: list[str]
 
     def fill(self, frame: str, random: Random) -> str:
-        """Return a frame with a value in each gap."""
+        """Fill a frame's placeholders with random values."""
         return re.sub("[_#]", lambda gap: random.choice(self.words if gap[0] == "_" else self.numbers), frame)
 
 
@@ -71,7 +72,7 @@ def read_frames() -> list[Frames]:
 
 
 def fill_frames() -> dict[str, str]:
-    """Make a short and a long message of each frame. Map each to its sentence with a secret, which may be empty."""
+    """Generate a short and a long message per frame, each mapped to its secret sentence or ""."""
     random = Random(0)  # noqa: S311 -- every process must make the same messages
     messages = {}
     for language in read_frames():
@@ -89,7 +90,7 @@ def fill_frames() -> dict[str, str]:
 
 
 def hash_examples() -> str:
-    """Return a hash that changes with any example or frame, and with the layout of the probes."""
+    """Return a hash of the examples, the frames and the probe layout."""
     texts = [path.read_text(encoding="utf-8") for path in (_EXAMPLES_FILE, _FRAMES_FILE)]
     return hashlib.sha256("".join([_LAYOUT, *texts]).encode()).hexdigest()
 

@@ -1,7 +1,7 @@
 """Fit a model's linear probes and its chance level to the sentences in `examples.toml` and `frames.toml`.
 
-A probe is a ridge regression from a vector to a label, such as "this tells of a diet". Unlike a cosine, its value means
-about the same with any model: 0 is no, and 1 is yes. So one set of thresholds serves all models.
+A probe is a ridge regression from a vector to a label, such as "mentions a diet". Unlike a cosine, its value is
+comparable across models (0 for no, 1 for yes), so all models can share the same thresholds.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from mnemolog.recall.calibration.examples import Examples, fill_frames, read_exa
 Matrix = NDArray[np.float32]
 
 LASTING, CHANGE, SECRET = -3, -2, -1
-"""The last probes of a message: does it tell a lasting fact, tell of a change, or give a secret?"""
+"""Indexes of the probes that detect a lasting fact, a change and a secret."""
 TOLD_KINDS = slice(LASTING)
-"""The first probes of a message: one for each kind of fact, such as diet or home."""
+"""The probes for each kind of fact, such as diet or home."""
 _PENALTY, _SECRET_PENALTY = 1.5, 3.0
 """The ridge penalties, as multiples of the vectors' variance."""
 _CHANCE_PERCENTILE = 99.5
@@ -37,20 +37,20 @@ class Calibration(NamedTuple):
     turn_probes: Matrix
     message_probes: Matrix
     token_probes: Matrix
-    """Probes for a message's best token, which also find an aside. Empty if the model has no token vectors."""
+    """Per-token probes, which also detect facts mentioned in passing. Empty without token vectors."""
     unrelated: Matrix
-    """The usual cosine of unrelated texts, and one that they seldom reach."""
+    """The median and 99.5th percentile of the cosine between unrelated texts."""
     fingerprint: Matrix
     """The result of `take_fingerprint`."""
 
     def probe_turn(self, vector: Sequence[float]) -> Matrix:
-        """Return how much a turn needs each kind of fact."""
+        """Score how relevant each kind of fact is to a turn."""
         values: Matrix = np.vecdot(self.turn_probes[:, :-1], np.asarray(vector, np.float32)) + self.turn_probes[:, -1]
         return values
 
 
 def take_fingerprint(embedder: Embedder) -> Matrix:
-    """Return the vector of a fixed query. It shows whether an endpoint still serves the same model under a name."""
+    """Embed a fixed query, to detect when an endpoint serves a different model under the same name."""
     return np.asarray(embedder.embed([QueryText("What should I cook?")])[0], np.float32)
 
 
@@ -69,7 +69,7 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
-    # Passing requests and facts about the user serve as pairs of unrelated texts.
+    # Pair one-off requests with facts about the user to get unrelated texts.
     cosines = turn_vectors[examples.flag("passing")] @ message_vectors[examples.flag("facts", "events")].T
 
     # The rows are stacked in the order of `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
@@ -99,7 +99,7 @@ def _encode_in_batches(embedder: Embedder, texts: Sequence[str], on_progress: Ca
 
 
 def _list_stored_tokens(message: Encoding) -> Matrix:
-    """Return a message's token vectors as `match_tokens` sees them: as signs, or as zeros if none is stored."""
+    """Return a message's token vectors reduced to signs, as in `match_tokens`, or zeros if it has none."""
     dimension = message.tokens.vectors.shape[1] if message.tokens else len(message.vector)
     # A token has one bit for each dimension, rounded up to whole bytes.
     packed = np.frombuffer(pack_tokens(message.tokens), np.uint8).reshape(-1, -(-dimension // 8))
@@ -110,21 +110,21 @@ def _list_stored_tokens(message: Encoding) -> Matrix:
 
 
 def _fit_fact_probes(texts: Sequence[Matrix], examples: Examples) -> Matrix:
-    """Fit the probes `TOLD_KINDS`, `LASTING` and `CHANGE`. Each text is a matrix: its one vector, or its tokens'."""
+    """Fit the `TOLD_KINDS`, `LASTING` and `CHANGE` probes. Each text is a matrix of sentence or token vectors."""
     is_fact = examples.flag("facts", "changes")
     labels = np.column_stack([examples.kinds & is_fact[:, None], is_fact, examples.flag("changes")])
     return _scale_probes(_fit_ridge(texts, labels), texts, labels)
 
 
 def _fit_secret_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> Matrix:
-    """Fit the probe for a whole message. `secrets` has each message's sentence with a secret, which may be empty."""
+    """Fit the whole-message probe for secrets. `secrets` gives each message's secret sentence, or ""."""
     texts = [np.array([message.vector], np.float32) for message in messages]
     labels = np.array([[bool(secret)] for secret in secrets])
     return _scale_probes(_fit_ridge(texts, labels, _SECRET_PENALTY), texts, labels)
 
 
 def _fit_secret_token_probe(messages: Sequence[Encoding], secrets: Sequence[str]) -> Matrix:
-    """Fit a probe that tells the tokens of a secret's sentence from all others, even in the same message."""
+    """Fit a probe that distinguishes the tokens of a secret sentence from all other tokens."""
     parts, part_labels = [], []
     for message, secret in zip(messages, secrets, strict=True):
         ids, words, vectors = cast("Tokens", message.tokens)
@@ -141,7 +141,7 @@ def _fit_secret_token_probe(messages: Sequence[Encoding], secrets: Sequence[str]
 
 
 def _scale_probes(probes: Matrix, texts: Sequence[Matrix], labels: NDArray[np.bool_]) -> Matrix:
-    """Scale each probe so that the median text gets 0 without its label, and 1 with it. In place."""
+    """Scale the probes in place, so that the median score is 0 for negative examples and 1 for positive ones."""
     best = np.array([(vectors @ probes[:, :-1].T).max(axis=0) for vectors in texts])
     for probe, values, has_label in zip(probes, best.T, labels.T, strict=True):
         low, high = np.median(values[~has_label]), np.median(values[has_label])
@@ -151,7 +151,7 @@ def _scale_probes(probes: Matrix, texts: Sequence[Matrix], labels: NDArray[np.bo
 
 
 def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_], penalty: float = _PENALTY) -> Matrix:
-    """Return a probe for each column of labels. Each text has one or more vectors, which share its weight."""
+    """Fit one probe per label column. A text's weight is divided among its vectors."""
     counts = np.array([len(vectors) for vectors in texts])
     weights = np.repeat(1 / counts, counts)
     vectors = np.vstack(texts)

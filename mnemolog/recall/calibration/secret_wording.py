@@ -1,7 +1,7 @@
-"""Score how much a sentence is worded like one that gives a secret, by naive Bayes over words and pairs of words.
+"""Score how likely a sentence is to reveal a secret, using naive Bayes on words and word pairs.
 
-A model's vectors blur one sentence among several, and hardly tell "I got into jazz" from "I get in with jazz".
-The weights depend on no model. `tools.calibrations` stores them, so that no process has to fit them.
+Embeddings blur the sentences of a message together, and barely distinguish "I got into jazz" from "I get in with jazz".
+These weights are independent of the model, and are precomputed by `tools.calibrations`.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from mnemolog.recall.calibration.examples import read_examples, read_frames
 
 WORDING_FILE = Path(__file__).with_name("secret_wording.json")
 _STEM = re.compile(r"([^\W\d_]{1,5})[^\W\d_]*")
-"""A word, of which the first five letters are captured: "passw" for "passwords"."""
+"""Captures the first five letters of a word, such as "passw" for "passwords"."""
 _SENTENCE_END = re.compile(r"[.!?]\s|\n")
 _LEAST_FEATURES = 4
 """A shorter sentence is scored as if it had this many features, so that one word does not weigh too much."""
 _SMOOTHING = 2
-"""Added to both counts of a feature, so that a rare one gets a weight near 0."""
+"""Added to each feature's counts, so that rare features have weights near 0."""
 
 
 def score_wording(text: str) -> float:
-    """Return the score of a text's most suspect sentence: above 0 for a secret, and about 0 in an unknown language."""
+    """Return the highest score of any sentence: above 0 for a secret, and about 0 in an unknown language."""
     weights = load_wording()
     scores = [
         math.fsum(weights.get(feature, 0.0) for feature in features) / math.sqrt(max(len(features), _LEAST_FEATURES))
@@ -38,7 +38,7 @@ def score_wording(text: str) -> float:
 
 
 def fit_wording() -> dict[str, float]:
-    """Return the logarithm of how much likelier each feature is in a secret than in another sentence."""
+    """Return each feature's log-likelihood ratio between secrets and other sentences."""
     examples = read_examples()
     secrets = list(compress(examples.texts, examples.flag("secrets")))
     others = list(compress(examples.texts, ~examples.flag("secrets")))

@@ -1,12 +1,11 @@
 """Keep one owner's `MessageTable` up to date with the view.
 
-1. The owner's first search loads the stored blocks, and makes those that are missing. Later ones read only the new
-   messages.
-2. If a message was erased, the table is thrown away and loaded again. Only that message's block has to be made anew.
-3. The cache's periodic check prefetches the vectors of new messages, so that the next turn need not wait for them.
+1. The owner's first search loads the stored blocks and builds any missing ones. Later searches read only new messages.
+2. If a message is erased, the table is reloaded. Only that message's block is rebuilt.
+3. The cache's periodic check prefetches vectors for new messages, so the next turn does not wait for them.
 
-A *block* stores the columns and terms of a run of messages (`projections.words.blocks`). A row's *ordinal* rises with
-each row of its owner. An entry of the store is a tuple of timestamp, key and row.
+A *block* stores the columns and terms of consecutive messages (`projections.words.blocks`). A row's *ordinal* increases
+with each of its owner's rows. A store entry is a (timestamp, key, row) tuple.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ from mnemolog.recall.history.recent_queries import RecentQueries
 from mnemolog.recall.history.withdrawals import Withdrawals
 
 _USUAL_NEW_ROWS = 16
-"""So many new messages are read before their number is known."""
+"""The page size for the first read of new messages."""
 _INLINE_CHARACTERS = 8_000
-"""New text that is indexed on the event loop. For one turn, the hand-off to a thread would cost more than the work."""
+"""Up to this much text is indexed on the event loop, because using a thread would cost more."""
 
 
 class MessageIndex:
@@ -53,25 +52,25 @@ class MessageIndex:
         self._shelf = BlockShelf(store, partition, self._index)
         self._lock = asyncio.Lock()
         self._hidden_below = 0
-        """While the owner is being erased, the rows with a lower ordinal are hidden. Otherwise it is 0."""
+        """While the owner is being erased, rows below this ordinal are hidden. Otherwise 0."""
         self._requests = self._served_requests = 0
-        """How many refreshes were asked for, and how many of them had been when the last reading began."""
+        """The number of refresh requests, in total and at the start of the last read."""
         self._clear()
 
     def _clear(self) -> None:
         self._set_table(MessageTable(), {})
         self._last_time = self._last_ordinal = -1
-        """Timestamps never decrease, but may be equal. Only the ordinal tells which rows are new."""
+        """Timestamps can be equal, so new rows are identified by their ordinal."""
         self._count = 0
-        """How many rows were read, also those that are not searched."""
+        """The number of rows read, including those that are not searchable."""
         self._count_at_load = 0
         self._is_loaded = False
         self._prefetch_start = 0
         """The position of the first message whose vector may be prefetched."""
         self.queries = RecentQueries()
-        """Recent queries. They are cleared with the table, since a query may repeat a message that was erased."""
+        """Cleared with the table, because a query may contain the text of an erased message."""
         self.accepted_ids: set[str] = set()
-        """A cache of the pending messages that have a reply. It is cleared with the table, as a reply may be erased."""
+        """Pending messages that are known to have a reply. Cleared with the table, because replies can be erased."""
 
     def _set_table(self, table: MessageTable, spans: Mapping[Span, slice]) -> None:
         self._table = table
@@ -80,7 +79,7 @@ class MessageIndex:
         self.probes = Probes(table, self.vectors)
         self.logs = LogFinder()
         self.secrecy: dict[int, float] = {}
-        """A cache of how surely messages give a secret, by position."""
+        """Cached secrecy scores, by message position."""
         self.withdrawals = Withdrawals(self._store, self._partition, self.scope, table)
 
     @property
@@ -103,11 +102,11 @@ class MessageIndex:
 
     @asynccontextmanager
     async def open_table(self, *, refresh: bool = True) -> AsyncIterator[MessageTable]:
-        """Lock the table, bring it up to date, and yield it. Only a search's first call needs to `refresh`."""
+        """Lock, update and yield the table. Only the first call in a search needs `refresh`."""
         request = 0
         if refresh:
             request = self._requests = self._requests + 1
-            await asyncio.sleep(0)  # The searches of one context arrive together, and one reading serves them all.
+            await asyncio.sleep(0)  # Let the context's other searches join this refresh.
         async with self._lock:
             if request > self._served_requests or not self._is_loaded:
                 requests = self._requests
@@ -124,7 +123,7 @@ class MessageIndex:
         return [later for _, _, later in await self._store.page(self._partition, index, limit=count, after=after)]
 
     async def read_question(self, reply: Row) -> Row | None:
-        """Return the question that a reply names, or else the last one before it."""
+        """Return the question that a reply references, or else the most recent user message before it."""
         tenant, agent, invoker = self.scope
         if "question" in reply:
             (question,) = await self._store.rows(self._partition, [keys.message(tenant, reply["question"])])
@@ -137,7 +136,7 @@ class MessageIndex:
         return page[0][2] if page else None
 
     async def _read_new(self) -> bool:
-        """Append new messages to the table. If they are too many or a message is gone, clear it and return False."""
+        """Append new messages. If there are too many or one was erased, clear the table and return False."""
         entries = await self._list_new() if self._count else None
         if entries is None:
             self._clear()
@@ -146,12 +145,12 @@ class MessageIndex:
         return True
 
     async def _list_new(self) -> list[Entry] | None:
-        """Return the messages that the table lacks; None if they are too many, or if a message is gone."""
+        """Return the messages missing from the table, or None if there are too many or one was erased."""
         store = self._store
         read_page = partial(store.page, self._partition, self._index, after=(self._last_time, ""))
         count_rows = partial(store.count, self._partition, self._index)
 
-        # Counted afterwards, so that messages that are added meanwhile cannot look like erased ones.
+        # Count after reading, so that concurrent additions are not mistaken for erasures.
         hidden_below, (page, count) = await store.read_in_order(
             self._read_hidden_below, lambda: store.read_in_order(lambda: read_page(limit=_USUAL_NEW_ROWS), count_rows)
         )
@@ -161,7 +160,7 @@ class MessageIndex:
             page, count = await store.read_in_order(read_page, count_rows)
 
         entries = [entry for entry in page if entry[2]["ordinal"] > self._last_ordinal]
-        # If the store has fewer rows than were ever read, one was erased.
+        # If the store has fewer rows than we have read, one was erased.
         return entries if count >= self._count + len(entries) else None
 
     async def _load(self) -> None:
@@ -173,7 +172,7 @@ class MessageIndex:
         )
 
         if blocks:
-            # Each block's positions in the table, so that its vectors can be loaded as a block, too.
+            # Record each block's range in the table, so that its vectors can be loaded together.
             ends = np.cumsum([0, *(len(fields["ids"]) for _, fields in blocks)]).tolist()
             spans = {
                 block.span: slice(start, end)
@@ -186,7 +185,7 @@ class MessageIndex:
 
         await self._extend(newest)
         self._count_at_load = self._count
-        if len(self._table) > AWAITED_MESSAGES:  # A long history is embedded on a search, not by a prefetch.
+        if len(self._table) > AWAITED_MESSAGES:  # Long histories are only embedded when searched.
             self._prefetch_start = len(self._table)
 
     async def _extend(self, entries: Sequence[Entry]) -> None:
@@ -201,7 +200,7 @@ class MessageIndex:
             else:
                 await asyncio.to_thread(self._table.extend, visible)
         except BaseException:
-            self._clear()  # after a cancellation, the thread goes on changing that table
+            self._clear()  # after a cancellation, the thread keeps modifying the old table
             raise
 
         self._last_time = entries[-1][0]
@@ -213,13 +212,13 @@ class MessageIndex:
         return (await erased_owners(self._store, [self._partition], tenant)).get((agent, invoker), 0)
 
     async def request_vectors(self) -> None:
-        """Ask for the vectors that the open table lacks. Raises Unavailable."""
+        """Request the missing vectors for the open table. Raises Unavailable."""
         if request := self._make_request(0):
             await self._indexing.request(request, self.queries.copy_by_text())
         self._prefetch_start = len(self._table)
 
     def _make_request(self, start: int) -> EmbeddingRequest | None:
-        """Return a request for the vectors that the table lacks from a position on; None if it lacks none."""
+        """Build a request for the missing vectors from `start` onwards, or return None if there are none."""
         unembedded = np.flatnonzero(~self._table.embedded[start:]) + start
         if not len(unembedded):
             return None

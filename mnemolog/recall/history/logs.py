@@ -1,6 +1,6 @@
-"""Recognise a user's logs: many messages of one form in which a value varies, such as "I walked 6,200 steps today".
+"""Detect logs: series of similar messages with a varying value, such as "I walked 6,200 steps today".
 
-Each entry looks like a statement, and together they would crowd out the real ones.
+Log entries look like statements, and would otherwise crowd out the real ones.
 """
 
 from __future__ import annotations
@@ -17,27 +17,27 @@ from mnemolog.recall.language.wording import split_words
 
 _READ_CHARACTERS = 2_000
 _LEAST_ENTRIES, _LEAST_VARIED_ENTRIES = 5, 12
-"""The size of a log in which only numbers vary, and of one in which words do."""
+"""The minimum log size if only numbers vary, and if words vary too."""
 _LEAST_WORDS, _WORD_SHARE, _LENGTH_SLACK = 2, 0.65, 0.25
-"""An entry has at least so many of a text's content words, and this share. Its length differs by at most the slack."""
+"""The minimum number and fraction of shared content words, and the allowed difference in length."""
 
 
 class _Shortfall(NamedTuple):
-    """When the table had `table_length` messages, a text lacked so many `entries` for a log."""
+    """How many more `entries` a text needed to form a log when the table had `table_length` messages."""
 
     table_length: int
     entries: int
 
 
 class LogFinder:
-    """Finds logs in the snapshots of one table. A text is checked again only once the result could differ."""
+    """Finds logs in snapshots of one table. A text is only rechecked when the result could have changed."""
 
     def __init__(self) -> None:
         self._shortfalls: dict[int, _Shortfall] = {}
 
     def find_entries(self, table: MessageTable, place: int, text: str) -> Mask | None:
-        """Return the entries of the log that a message belongs to; None if there is no such log."""
-        # Skip the check if too few messages of a similar length have come since the last one.
+        """Return the entries of the log that a message belongs to, or None if there is no such log."""
+        # Skip the check if too few messages of similar length have arrived since the last one.
         shortfall = self._shortfalls.get(place)
         if shortfall and np.count_nonzero(_match_length(table, place, shortfall.table_length)) < shortfall.entries:
             return None
@@ -47,7 +47,7 @@ class LogFinder:
         has_number = not all(map(str.isalpha, all_words))
         shared_counts = table.texts.count_terms(terms(list(words), asked=True, whole=True))
 
-        # `alike` messages have most of the text's words, and `same` ones have all. Exact repeats are not counted.
+        # `alike` messages share most of the text's words, and `same` messages share all. Exact repeats are ignored.
         alike: Mask = _match_length(table, place) & (
             shared_counts >= max(math.ceil(_WORD_SHARE * len(words)), _LEAST_WORDS)
         )
@@ -67,7 +67,7 @@ class LogFinder:
 
 
 def _match_length(table: MessageTable, place: int, start: int = 0) -> Mask:
-    """Return which messages from `start` on are the user's, and about as long as the one at `place`."""
+    """Flag the user messages from `start` onwards whose length is similar to the one at `place`."""
     length = int(table.length[place])
     is_alike: Mask = np.abs(table.length[start:] - length) <= int(_LENGTH_SLACK * length)
     return is_alike & ~table.by_assistant[start:]

@@ -1,10 +1,10 @@
 """Apply a calibration's probes to the stored vectors of messages, to find facts, changes and secrets.
 
-The values are a cache. Each depends only on its message and the one before it, so a cold turn gets what a warm one
-does. Nothing is embedded again or stored, and the cache is thrown away with its table after an erasure.
+The values are cached in memory, and discarded with the table after an erasure. Each depends only on its message and the
+previous one, so cold and warm searches give the same results. Nothing is re-embedded.
 
-A *probe* is a linear classifier: weights and then an intercept, scaled to give about 0 for no and 1 for yes. Arrays of
-values have a row for each message, and the columns `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
+A *probe* is a linear classifier (weights followed by an intercept), scaled to give about 0 for no and 1 for yes. Value
+arrays have one row per message, with the columns `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from mnemolog.recall.history.statement_texts import UNCUT_CHARACTERS, flag_first
 from mnemolog.recall.weights import WEIGHTS
 
 _PLAIN_BYTES = 100
-"""The values of a longer message are discounted for its length."""
+"""Longer messages are penalised for their length."""
 _ENTRY_BYTES = 300
-"""About what one probed message takes in memory."""
+"""The approximate memory used per probed message."""
 
 
 class Probes:
-    """The probed messages of one table, which may grow."""
+    """Caches the probe values of a table's messages."""
 
     def __init__(self, table: MessageTable, vectors: TableVectors) -> None:
         self._table = table
@@ -33,9 +33,9 @@ class Probes:
         self.values: dict[int, Matrix] = {}
         """The value of each probe, by a message's position."""
         self.in_first_person: set[int] = set()
-        """The probed messages that have a word such as "I"."""
+        """The probed messages that contain a first-person word such as "I"."""
         self.statements: set[int] = set()
-        """The probed messages that seem to tell a lasting fact about their writer."""
+        """The probed messages that appear to state a lasting fact about their author."""
 
     @property
     def size(self) -> int:
@@ -43,13 +43,16 @@ class Probes:
         return _ENTRY_BYTES * len(self.values)
 
     async def add(self, wanted: list[int], calibration: Calibration) -> None:
-        """Probe those of some messages of the open table that have vectors and no values yet. Raises Unavailable."""
+        """Probe the `wanted` messages that are embedded but not yet probed.
+
+        The table must be open. Raises Unavailable.
+        """
         table = self._table
         places = np.array([place for place in wanted if place not in self.values and table.embedded[place]], np.intp)
         if not len(places):
             return
 
-        # A bare name is a secret only by the question that it answers, so that question is probed too.
+        # A bare name may be a secret because of the question it answers, so probe the question too.
         in_first_person = flag_first_person(table, places)
         previous = table.neighbours[PREVIOUS, places]
         is_reply = (previous != NONE) & (table.by_assistant & table.asks & table.embedded)[previous]
@@ -58,13 +61,13 @@ class Probes:
         values, questions = np.split(probed, [len(places)])
         values[is_reply, SECRET] = np.fmax(values[is_reply, SECRET], questions[:, SECRET])
 
-        # A long text is more often pasted or made up, and one of its many tokens passes by chance.
+        # Long texts are often pasted or fictional, and have more tokens that can match by chance.
         excess = np.maximum(table.length[places] / _PLAIN_BYTES, 1)
         values[:, LASTING] += WEIGHTS.first_person * in_first_person - WEIGHTS.statement_length * np.log(excess)
         values[:, TOLD_KINDS] /= np.sqrt(excess)[:, None]
         values[:, CHANGE] /= np.sqrt(excess)
 
-        # No examples cover all facts, so a plain sentence about oneself always counts, though it may rank last.
+        # The examples cannot cover every fact, so a short first-person sentence always counts as a statement.
         lengths = table.length[places]
         is_plain = in_first_person & ~table.asks[places] & (lengths <= WEIGHTS.short_reply_bytes)
         is_lasting = (values[:, LASTING] >= WEIGHTS.least_lasting) & (in_first_person | (lengths <= UNCUT_CHARACTERS))
@@ -75,13 +78,13 @@ class Probes:
         self.in_first_person.update(places[in_first_person].tolist())
 
     async def _probe(self, places: Places, calibration: Calibration) -> Matrix:
-        """Return each probe's value for each message; NaN if its vectors are gone."""
+        """Return each probe's value for each message, or NaN if its vectors are missing."""
         if len(calibration.token_probes):
             return _discount_secrecy(await self._probe_tokens(places, calibration))
 
         values = _discount_secrecy(await self._probe_whole(places, calibration.message_probes))
         values[:, SECRET] *= WEIGHTS.whole_secret
-        # In the vector of a whole request, an aside hardly shows as a fact, but its kind does.
+        # A fact mentioned in passing barely affects the LASTING score, so add the score for its kind.
         values[:, LASTING] += WEIGHTS.aside * values[:, TOLD_KINDS].max(axis=1)
         return values
 
@@ -89,19 +92,19 @@ class Probes:
         return await self._vectors.project(places, probes[:, :-1]) + probes[:, -1]
 
     async def _probe_tokens(self, places: Places, calibration: Calibration) -> Matrix:
-        """Return each probe's value for the token of each message that scores highest."""
+        """Return each probe's highest token score for each message."""
         probes = calibration.token_probes
         tokens = await self._vectors.read_tokens(places.tolist())
         values = match_tokens(probes[:, :-1], [tokens.get(place, b"") for place in places.tolist()]) + probes[:, -1]
         values[~self._table.embedded[places]] = np.nan
 
-        # Any rare name looks like a password, and an ordinary word becomes one only by its sentence.
+        # Tokens alone are unreliable: any rare name looks like a password, and ordinary words need context.
         whole = await self._probe_whole(places, calibration.message_probes[[SECRET]])
         values[:, SECRET] = WEIGHTS.whole_secret * whole[:, 0] + WEIGHTS.token_secret * values[:, SECRET]
         return values
 
 
 def _discount_secrecy(values: Matrix) -> Matrix:
-    """Lower the secrecy of messages that tell a fact or a change, such as having the keys to a new home. In place."""
+    """Reduce, in place, the secrecy of messages that state a fact or change, such as getting the keys to a house."""
     values[:, SECRET] -= np.maximum(values[:, [LASTING, CHANGE]], 0) @ WEIGHTS.secret_discounts
     return values

@@ -1,7 +1,7 @@
-"""Read the rows of a search's hits from the view, so that nothing is shown that was erased or withdrawn meanwhile.
+"""Read a search's hits from the view, so that recently erased or withdrawn messages are never shown.
 
-A *place* is a message's index in the table. A message is *withdrawn* by an undo, and *pending* until a reply accepts
-it. A *step* is the call of a tool, or its result.
+A *place* is a message's index in the table. A message is *withdrawn* by an undo, and is *pending* until it receives a
+reply. A *step* is a tool call or result.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from mnemolog.recall.history.exchanges import is_continued
 from mnemolog.recall.history.index import MessageIndex
 
 Rows = dict[int, MessageRow | None]
-"""Messages by their position; None for those that may not be shown."""
+"""Messages by position, with None for those that must not be shown."""
 
 
 class HitReader:
-    """Reads each row of one search once. Make it inside `MessageIndex.open_table`."""
+    """Reads each row at most once per search. Create it inside `MessageIndex.open_table`."""
 
     def __init__(
         self, store: Store, partition: int, index: MessageIndex, table: MessageTable, where: Condition | None
@@ -49,11 +49,11 @@ class HitReader:
         """The position of each message that was read, by its id."""
 
     def expect(self, places: Sequence[int]) -> None:
-        """Read these messages along with the next ones that are needed, which saves a round trip."""
+        """Include these messages in the next read, to save a round trip."""
         self._expected = places
 
     async def adopt(self, rows: Mapping[int, MessageRow]) -> None:
-        """Take the rows that a caller has just read, by position, instead of reading them again."""
+        """Use rows that the caller has already read, keyed by position."""
         self._rows |= await process_rows(
             rows.values(), lambda: {place: _prepare_hit(cast("Row", row), self._where) for place, row in rows.items()}
         )
@@ -76,7 +76,7 @@ class HitReader:
         withdrawn = await self._withdrawals.record_rows(filter(None, rows))
         rows = await self._hide_unspoken(rows)
 
-        # If these rows have revealed a large undo, all of its messages are reported as hidden without being read.
+        # If these rows belong to a large undo, report all of its messages as hidden without reading them.
         shown: Rows = dict.fromkeys(place for place in withdrawn if place < self._ranked_count)
         prepared = await process_rows(filter(None, rows), lambda: [_prepare_hit(row, self._where) for row in rows])
         for place, row, hit in zip(places, rows, prepared, strict=True):
@@ -85,7 +85,7 @@ class HitReader:
         return shown
 
     async def _hide_unspoken(self, rows: list[Row | None]) -> list[Row | None]:
-        """Return the rows, with None for each message that is still pending, and each step that an edit has left."""
+        """Replace pending messages, and steps abandoned by an edit, with None."""
         index = self._index
         doubtful = [row for row in rows if row and row["id"] not in index.accepted_ids and get_pending_batch(row)]
         pending_ids = set[str]().union(*await gather(read_pending([row], index.read_after) for row in doubtful))
@@ -96,7 +96,7 @@ class HitReader:
 
 
 def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
-    """Return a message with its speech as content; None if it may not be shown."""
+    """Return a message with its spoken text as the content, or None if it must not be shown."""
     if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
         return None
     return cast("MessageRow", {**row, "content": extract_speech(row)})

@@ -1,6 +1,6 @@
 """A cache of one owner's recent queries, so that a model with token vectors encodes each text once.
 
-Callers store a turn before or after they search with it, and the turns that continue it search with it again.
+A turn's text is used for searching, for storage, and again when later turns continue it.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 
 _MOST_QUERIES = 16
-"""Enough for the threads of three concurrent conversations."""
+"""Enough for three concurrent conversations."""
 
 
 class RecentQueries:
@@ -26,7 +26,7 @@ class RecentQueries:
 
     def share(self, query: LazyEncoding) -> LazyEncoding:
         """Return the cached query with the same text, or else cache and return this query."""
-        # An endpoint's encoding has no tokens and is not reused, since it may be the placeholder of a rejected query.
+        # Drop encodings from endpoints, which have no tokens, because they may be placeholders for rejected queries.
         self._queries = {
             text: kept for text, kept in self._queries.items() if kept.encoding is None or kept.encoding.tokens
         }
@@ -37,5 +37,5 @@ class RecentQueries:
         return query
 
     def copy_by_text(self) -> dict[str, LazyEncoding]:
-        """Return the queries by their texts."""
+        """Return a copy of the cache, keyed by query text."""
         return dict(self._queries)

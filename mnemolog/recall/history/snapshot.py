@@ -1,8 +1,8 @@
-"""One search's snapshot of an owner's messages. A source of lines gets its rows, and verdicts on secrets, only here.
+"""A snapshot of an owner's messages for one search. All sources read rows and check for secrets through it.
 
-A *place* is a message's index in the table. *Secrecy* is how surely a text gives a secret, by its wording and by a
-*probe*, a linear classifier on its vector. The table is *open* inside `MessageIndex.open_table`. That lock is not
-reentrant, and rating secrecy may take it.
+A *place* is a message's index in the table. *Secrecy* is how likely a text is to reveal a secret, based on its wording
+and a *probe* (a linear classifier on its vector). The table is *open* inside `MessageIndex.open_table`. That lock is
+not reentrant, and rating secrecy may acquire it.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 class History:
-    """Make it while the table is open. The index may then grow, or be cleared, without changing the snapshot."""
+    """A snapshot that is unaffected by later changes to the index. Create it while the table is open."""
 
     def __init__(
         self, index: MessageIndex, table: MessageTable, reader: HitReader, calibration: Calibration | None
     ) -> None:
-        self.table = copy(table)  # Growing replaces the table's arrays.
+        self.table = copy(table)  # Extending the table replaces its arrays.
         self.table.texts = copy(table.texts)
         self.reader = reader
         self.calibration = calibration
@@ -39,7 +39,7 @@ class History:
         self._index = index
 
     def find_question(self, place: int) -> int:
-        """Return the position of the assistant's message that a user's short one replies to, or NONE."""
+        """Return the position of the assistant message that a short user message replies to, or NONE."""
         table = self.table
         if table.length[place] > WEIGHTS.short_reply_bytes or table.by_assistant[place]:
             return NONE
@@ -47,13 +47,13 @@ class History:
         return previous if table.by_assistant[previous] else NONE
 
     def add_questions(self, places: Sequence[int]) -> list[int]:
-        """Return these positions, and then those of the questions that the short ones reply to."""
+        """Return these positions, followed by the positions of any questions that they answer."""
         return [*places, *(question for question in map(self.find_question, places) if question != NONE)]
 
     async def find_secrets(self, places: Sequence[int]) -> dict[int, float]:
-        """Return the messages that must not come unasked, each with its secrecy. The table must not be open.
+        """Return the secrecy of each message that should only be recalled on request. The table must not be open.
 
-        A user's message that cannot be probed yet counts as a secret, and so does the reply to a question for one.
+        This includes user messages that cannot be probed yet, and replies to a request for a secret.
         """
         rows = await self.reader.read(self.add_questions(places))
         secrets = {}
@@ -64,7 +64,7 @@ class History:
         return secrets
 
     async def rate_secrecy(self, places: Sequence[int]) -> dict[int, float]:
-        """Return how surely each message gives a secret, skipping hidden ones. The table must not be open."""
+        """Return a secrecy score for each visible message. The table must not be open."""
         rows = await self.reader.read(places)
         shown = {place: row for place in places if (row := rows[place])}
         ratings = {place: self._secrecy[place] for place in shown if place in self._secrecy}
@@ -72,7 +72,7 @@ class History:
         return ratings | await self._rate_rows(unrated) if unrated else ratings
 
     async def _rate_rows(self, rows: dict[int, MessageRow]) -> dict[int, float]:
-        """Rate messages by their probes and their wording. A rating is cached unless it has lacked its probe."""
+        """Rate messages by their probes and wording. Ratings are not cached if the probe was missing."""
         unprobed = list(filter(self._lacks_probe, rows))
         if unprobed and self.calibration:
             with suppress(Unavailable):
@@ -89,11 +89,11 @@ class History:
         return ratings
 
     def _lacks_probe(self, place: int) -> bool:
-        """Tell whether a user's message is not probed yet. The assistant's are rated by their wording alone."""
+        """Return whether a user message still needs probing. Assistant messages are rated by wording alone."""
         return place not in self.probes.values and not self.table.by_assistant[place]
 
     def _is_asked_secret(self, place: int, question: MessageRow | None) -> bool:
-        """Tell whether a reply is a secret by what was asked. "I think it's tulip" tells no kind of fact."""
+        """Return whether a reply is a secret because of its question, as "I think it's tulip" may be."""
         if question is None:
             return False
         has_sure_kind = self.probes.values[place][TOLD_KINDS].max() >= WEIGHTS.sure_kind

@@ -19,21 +19,21 @@ _PART_CHARACTERS, _READ_CHARACTERS = 400, 2_000
 _CUT = "… "
 _FIRST_PERSON = " ".join(language.first_person for language in LANGUAGES)
 _ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUAGES if language.about_own_fact))
-"""A question such as "Where do I live?", which is in the first person but tells nothing."""
+"""Matches questions such as "Where do I live?", which are in the first person but state nothing."""
 
 
 def cut_statement(text: str) -> str:
-    """Return a short text whole, and of a long one its sentences in the first person; nothing if it tells nothing."""
+    """Return a short text unchanged, or the first-person sentences of a long one. Return "" if it states nothing."""
     if len(text) <= UNCUT_CHARACTERS:
         tells_nothing = is_small_talk(text) or _ASKED_FACT.fullmatch(" ".join(split_words(text)))
         return "" if tells_nothing else text
 
     sentences = split_sentences_keeping_dates(text[:_READ_CHARACTERS])
     if len(text) > _READ_CHARACTERS:
-        sentences[-1:] = [_CUT]  # Half a sentence may say the opposite.
+        sentences[-1:] = [_CUT]  # A truncated sentence could be misleading.
     own = [sentence for sentence in sentences if _load_first_person().occur_in(split_words(sentence))]
 
-    # Short sentences get room first, and questions last.
+    # Prefer short sentences, and put questions last.
     kept = set()
     room = _PART_CHARACTERS
     for sentence in sorted(own, key=lambda sentence: (has_question(sentence), len(sentence))):
@@ -48,13 +48,13 @@ def cut_statement(text: str) -> str:
 
 
 def cut_question(text: str) -> str:
-    """Return the last question of an assistant's message; nothing if it may repeat a secret."""
+    """Return the last question in an assistant message, or "" if it might contain a secret."""
     question = add_last_question("", text).strip()
     return "" if rate_secrecy(question, 0.0) >= WEIGHTS.stray_secret else question
 
 
 def flag_first_person(table: MessageTable, places: Places) -> Mask:
-    """Return which of some messages have a word such as "I" or "our"."""
+    """Flag the messages that contain a first-person word such as "I" or "our"."""
     return table.texts.count_terms(_code_first_person(), start=int(places.min()))[places] > 0
 
 

@@ -1,4 +1,4 @@
-"""Tell which messages a question may get, as far as that is known before their rows are read."""
+"""Determine which messages a search may return, as far as possible without reading their rows."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from mnemolog.projections.messages.table import Mask, MessageTable
 
 
 class Visibility(NamedTuple):
-    """Three masks over a table, each within the one before it."""
+    """Three masks over a table, each a subset of the previous one."""
 
     showable: Mask
-    """What the question is about, and neither fails its filter nor was withdrawn by a large undo."""
+    """Messages in the question's scope that pass its filter and were not withdrawn by a large undo."""
     new: Mask
-    """What the caller does not have yet. The others still count as repeats, or each look-up would find fewer."""
+    """Messages that the caller does not have yet. Known ones still count as repeats, to keep counts stable."""
     offerable: Mask
-    """What may come without matching: all but the copies of the query."""
+    """Messages that may be offered without matching. This excludes copies of the query."""
 
 
 def find_visible(table: MessageTable, question: MessageQuestion, withdrawn: list[int]) -> Visibility:
-    """Return the masks for a question. `withdrawn` has the positions that `Withdrawals` knows."""
+    """Return the masks for a question. `withdrawn` contains the positions cached by `Withdrawals`."""
     showable = table.select(question)
     showable[withdrawn] = False
     if question.where is not None:

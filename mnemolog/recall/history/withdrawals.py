@@ -1,11 +1,10 @@
-"""Cache which of an owner's messages a large undo has withdrawn, so that searches can skip them unread.
+"""Cache the messages withdrawn by large undos, so that searches can skip them without reading them.
 
-1. Blocks do not show withdrawals, because a withdrawn message keeps its position. Only rows do: once searches have read
-   enough messages of one undo, all of the owner's messages in that undo are looked up, once.
-2. The reversal of that undo reinstates the messages. Each search checks whether the reversal has changed anything since
-   the lookup.
-3. An abandonment's messages also return when its edit is undone, under an id that cannot be derived. So each search
-   reads a few of them: the oldest and the newest, and others in turn, since the undo of one writer may spare both.
+1. Withdrawals are only visible in rows, not in blocks. Once searches have read enough messages from one undo, all of
+   the owner's messages in that undo are looked up and cached.
+2. Reversing the undo reinstates its messages, so each search checks whether the reversal has changed since the lookup.
+3. Abandoned messages also return when their edit is undone, but that undo's id cannot be derived. Each search therefore
+   checks the oldest, the newest, and a rotating sample, because undoing one writer's changes may affect neither end.
 
 A *reversal* is the undo of an undo. An *abandonment* is the undo by which an edit drops a branch of a conversation.
 """
@@ -24,22 +23,22 @@ from mnemolog.projections.owner_paging import Place, match_fields
 from mnemolog.projections.views import keys
 
 _LARGE_UNDO_MESSAGES = 16
-"""For fewer messages, reading those that a search meets costs no more than the check of the reversal."""
+"""For smaller undos, reading the messages directly is as cheap as checking the reversal."""
 _PAGE_ROWS, _ROTATING_PROBES = 500, 6
-"""The rows read at once, and how many messages of an abandonment a search checks besides the oldest and newest."""
+"""The page size, and how many abandoned messages each search samples besides the oldest and newest."""
 
 
 class _LargeUndo(NamedTuple):
-    """The positions of an undo's messages, and the last change of its reversal before they were read."""
+    """The positions of an undo's messages, and its reversal's latest change when they were read."""
 
     places: list[int]
     reversed_until: Place | None
     unprobed: deque[int]
-    """The same positions, beginning with those whose rows were read longest ago."""
+    """The same positions, least recently checked first."""
 
 
 class Withdrawals:
-    """The withdrawn messages of one table, as far as they are known. All coroutines raise Unavailable."""
+    """Tracks the known withdrawn messages of one table. All coroutines can raise Unavailable."""
 
     def __init__(self, store: Store, partition: int, scope: Scope, table: MessageTable) -> None:
         self._store = store
@@ -47,11 +46,11 @@ class Withdrawals:
         self._scope = scope
         self._table = table
         self._met_ids: dict[str, set[str]] = defaultdict(set)
-        """By undo, the withdrawn messages that searches have read, until they are enough to call it large."""
+        """The withdrawn messages seen so far for each undo that is not yet considered large."""
         self._large_undos: dict[str, _LargeUndo] = {}
 
     async def list_places(self) -> list[int]:
-        """Return the positions of messages that are surely withdrawn."""
+        """Return the positions of messages that are known to be withdrawn."""
         places: list[int] = []
         for undo_id, undo in list(self._large_undos.items()):
             if await self._is_unchanged(undo_id, undo):
@@ -61,7 +60,7 @@ class Withdrawals:
         return places
 
     async def record_rows(self, rows: Iterable[Row]) -> list[int]:
-        """Record the rows that a search has read. Return the positions of the messages of newly found large undos."""
+        """Record the rows that a search has read, and return the positions in any newly detected large undos."""
         undo_ids = set()
         for row in rows:
             if row.get("withdrawn") and (undo_id := row.get("undo")):
@@ -76,7 +75,7 @@ class Withdrawals:
         return places
 
     async def _is_unchanged(self, undo_id: str, undo: _LargeUndo) -> bool:
-        """Tell whether an undo's messages are still withdrawn."""
+        """Return whether an undo's messages are still withdrawn."""
         if await self._read_reversal(undo_id) != undo.reversed_until:
             return False
         if not is_abandonment(undo_id) or not undo.places:
@@ -88,7 +87,7 @@ class Withdrawals:
         return all(row and row.get("withdrawn") for row in await self._store.rows(self._partition, row_keys))
 
     async def _read_undo(self, undo_id: str) -> _LargeUndo:
-        """Find an undo's messages through the owner's index, since the undo's index may have many other people's."""
+        """Look up an undo's messages in the owner's index, because the undo's index may include many other users."""
         reversed_until = await self._read_reversal(undo_id)
         index = keys.by_owner("messages", *self._scope)
 
@@ -107,7 +106,7 @@ class Withdrawals:
         return _LargeUndo(places, reversed_until, deque(places))
 
     async def _read_reversal(self, undo_id: str) -> Place | None:
-        """Return the timestamp and key of the last change by an undo's reversal; None if there is none."""
+        """Return the timestamp and key of the last change by an undo's reversal, or None if there is none."""
         tenant = self._scope.tenant
         index = keys.undone(tenant, name_reversal(tenant, undo_id))
         page = await self._store.page(self._partition, index, limit=1, newest_first=True)

@@ -1,4 +1,4 @@
-"""Parse the dates and relative times in a query, relative to the current time in the query's time zone.
+"""Parse the dates and relative times in a query, using the query's time zone.
 
 The patterns are in `lists`. A mention's *kind*, such as "yesterday" or "ago", is its key in `Language.times`.
 """
@@ -23,7 +23,7 @@ Days = tuple[date, date]
 _DAY, _WEEK, _MONTH, _YEAR, _WEEKEND = range(5)
 """The units, in the order of `Language.units`."""
 _UNIT_DAYS = (1, 7, 31, 366, 7)
-"""By unit, how many days a mention such as "the past month" reaches back."""
+"""The length of each unit in days, for phrases such as "the past month"."""
 _SATURDAY = 5
 _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
 _WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
@@ -48,10 +48,10 @@ _HAN_DAYS = {
 
 
 class TimeMentions(NamedTuple):
-    """The times that a query names, and the `rest` of it.
+    """The times mentioned in a query, and the `rest` of its text.
 
-    `choices` has an entry per mention: the periods that the mention may mean, oldest first. A date without a year has
-    several. `last_time` means the previous conversation. `is_past` is False if a mention may refer to the future.
+    `choices` lists the possible periods for each mention, oldest first. A date without a year has several. `last_time`
+    refers to the previous conversation. `is_past` is False if a mention could refer to the future.
     """
 
     choices: Sequence[Sequence[Period]]
@@ -63,15 +63,15 @@ class TimeMentions(NamedTuple):
 
 
 class Grammar:
-    """The patterns of a language, compiled."""
+    """The compiled date and time patterns of a language."""
 
     def __init__(self, language: Language) -> None:
         self._language = language
         lists = {"count": language.counts, "unit": language.units, "weekday": language.weekdays}
         self.numbers = {name: _number_forms(entries) for name, entries in (lists | {"month": language.months}).items()}
-        """By placeholder, each word's index in its list: `numbers["month"]["feb"]` is 1."""
+        """Maps each placeholder's words to their indexes. For example, `numbers["month"]["feb"]` is 1."""
 
-        # What each placeholder matches. Longer words come first, so that a word's beginning does not match instead.
+        # Put longer words first, so that a prefix does not match instead of the whole word.
         self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
         self._groups["count"] += r"|\d{1,3}"
         self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
@@ -83,7 +83,7 @@ class Grammar:
 
     @cached_property
     def coming(self) -> dict[str, re.Pattern[str]]:
-        """The patterns of coming days."""
+        """The patterns for future days."""
         return {kind: self._compile(pattern) for kind, pattern in self._language.coming.items()}
 
     def read_count(self, text: str) -> int:
@@ -97,7 +97,7 @@ class Grammar:
     def _compile(self, pattern: str) -> re.Pattern[str]:
         """Compile a pattern, with a named group for each placeholder: `<month>` becomes `(?P<month>september|...)`."""
         filled = re.sub(r"<(\w+)>", lambda name: f"(?P{name[0]}{self._groups[name[1]]})", normalize_text(pattern))
-        # Not `\b`, which finds no end of an ISO date among Chinese characters.
+        # Avoid `\b`, which does not match between an ISO date and a Chinese character.
         return re.compile(rf"(?<![a-z\d])(?:{filled})(?![a-z\d])" if self._language.spaced else rf"(?<!\d)(?:{filled})")
 
 
@@ -105,12 +105,12 @@ _load_grammar = cache(Grammar)
 
 
 def load_grammars(languages: Iterable[Language]) -> list[Grammar]:
-    """Return the grammars of some languages and of English, whose times are understood in any text."""
+    """Return the grammars for these languages and for English, which is always recognised."""
     return [_load_grammar(language) for language in dict.fromkeys([*languages, ENGLISH])]
 
 
 def normalize_phrase(text: str) -> str:
-    """Return a text in the form that the patterns of times expect."""
+    """Normalise a text for matching against the time patterns."""
     return " ".join(normalize_text(text).replace("\u2019", "'").split())
 
 
@@ -121,12 +121,12 @@ def _number_forms(entries: str) -> dict[str, int]:
 
 
 def find_times(query: str, languages: Iterable[Language], now: datetime, years: Sequence[int]) -> TimeMentions:
-    """Return the dates that a query names or, without any, its relative times. A date may be in any of `years`."""
+    """Return the dates in a query, or its relative times if it has none. `years` is used for dates without a year."""
     text = normalize_phrase(query)
     grammars = load_grammars(languages)
     forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
 
-    # The first pattern that finds a date decides. Those with a day come first, or "8 May 2026" could mean all of May.
+    # Use the first pattern that matches. Try patterns with a day first, so that "8 May 2026" is not read as all of May.
     for form, grammar in sorted(forms, key=lambda form_and_grammar: "day" not in form_and_grammar[0].groupindex):
         matches = list(form.finditer(text))[:_MOST_MENTIONS]
         readings = [read_date(match, grammar, years) for match in matches]
@@ -154,7 +154,7 @@ def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) 
                 if kind not in {"future", "last_time"}:
                     with suppress(ValueError, OverflowError):  # before the year 1
                         choices.append([_to_period(count_back(kind, match, grammar, now.date()), now)])
-            if kind in kinds:  # Matched text is not parsed again. A future time remains as a subject.
+            if kind in kinds:  # Remove the matched text, but keep a future time as a search term.
                 text = form.sub(" upcoming " if kind == "future" else " ", text)
     return TimeMentions(choices, text, "last_time" in kinds, is_past=kinds.isdisjoint(_OPEN_KINDS))
 
@@ -162,7 +162,7 @@ def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) 
 def read_date(match: re.Match[str], grammar: Grammar, years: Sequence[int]) -> list[Days]:
     """Return the day, month or year that a date pattern has matched. Without a year, return it for each of `years`."""
     parts = {name: value for name, value in match.groupdict().items() if value}
-    # The month is a name or a number. -1 stands for a year alone, as in "in 2025".
+    # The month is a name or a number, or -1 if only a year is given.
     month = grammar.numbers["month"][parts["month"]] + 1 if "month" in parts else int(parts.get("number", -1))
 
     spans = []
@@ -177,14 +177,14 @@ def read_date(match: re.Match[str], grammar: Grammar, years: Sequence[int]) -> l
 
 
 def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -> Days:
-    """Return the days that a relative time means."""
+    """Return the range of days that a relative time refers to."""
     parts = {name: value for name, value in match.groupdict().items() if value}
     if kind in _DAYS_AGO:
         return _span(today - timedelta(_DAYS_AGO[kind]), 1)
 
     if "weekday" in parts:
         days_since = today.weekday() - grammar.numbers["weekday"][parts["weekday"]]
-        # Unless a week is named, it is the latest such day before today.
+        # Unless a week is specified, use the most recent such day before today.
         back = days_since + 7 * _WEEKS_AGO[kind] if kind in _WEEKS_AGO else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
 
@@ -212,7 +212,7 @@ def _find_unit(day: date, unit: int, back: int) -> Days:
     if unit == _WEEK:
         return _span(monday, 7)
 
-    # Before Saturday, "this weekend" means the one that has passed.
+    # Before Saturday, "this weekend" means the previous weekend.
     saturday = monday + timedelta(_SATURDAY)
     return _span(saturday if saturday <= day else saturday - timedelta(7), 2)
 

@@ -1,4 +1,4 @@
-"""Find the texts that name a day, such as "My appointment is on March 13th". They were mostly said on other days."""
+"""Find texts that mention a date, such as "My appointment is on March 13th", whenever they were written."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MOST_BYTES = 500
 
 
 def name_day(day: date, languages: Iterable[Language]) -> DayName:
-    """Return the words for a day in English, and in those of the languages that have spaces."""
+    """Return the words for a date in English, and in any of `languages` that use spaces."""
     months = [language.months.split()[day.month - 1] for language in (*languages, ENGLISH) if language.spaced]
     return DayName(
         numbers=frozenset(f"{day.day}{ending}" for ending in _ORDINAL_ENDINGS),
@@ -30,7 +30,7 @@ def name_day(day: date, languages: Iterable[Language]) -> DayName:
 
 
 def names_any_day(text: str, days: Sequence[DayName]) -> bool:
-    """Tell whether a text has the number and the month of one of the days."""
+    """Return whether a text contains the day number and month of any of these dates."""
     if not days or len(text.encode()) > _MOST_BYTES:
         return False
     words = set(split_words(text))
@@ -45,7 +45,7 @@ def flag_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
 
 
 def find_day_words(texts: TermIndex, days: Sequence[DayName]) -> Places:
-    """Return the positions of the texts that have the number and the month of one of the days, however long."""
+    """Return the positions of texts of any length that contain the day number and month of one of these dates."""
     places = [np.zeros(0, np.intp)]
     for day in days:
         with_number, with_month = (texts.count_terms(terms(list(words), asked=True, whole=True)) > 0 for words in day)

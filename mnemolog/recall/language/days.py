@@ -1,6 +1,6 @@
-"""Find the single days that a text names, past or coming, counted from the day on which it was said.
+"""Find the past or future days that a text mentions, relative to the day it was written.
 
-`dates` reads the period that a query looks back on. Here, "on Friday" means the coming Friday, as it does in a plan.
+Unlike in `dates`, which looks backwards, "on Friday" here means the coming Friday.
 """
 
 from __future__ import annotations
@@ -22,26 +22,26 @@ _PAST_KINDS = frozenset(
 """The kinds of `Language.times` that can name a single day and do not depend on the tense."""
 _DAYS_AHEAD = {"tomorrow": 1, "in_two_days": 2, "in_three_days": 3}
 _UNIT_DAYS = (1, 7)
-"""A day and a week. "In a month" names no day."""
+"""The lengths of a day and a week. "In a month" is too vague to identify a day."""
 _SATURDAY = 5
 
 _Reader = Callable[[re.Match[str]], list[date]]
-"""Turns a match into the days that it may mean."""
+"""Converts a match to the days it could refer to."""
 
 
 class DayMentions(NamedTuple):
-    """The days that a text may mean, and the `rest` of the text."""
+    """The days that a text could refer to, and the `rest` of the text."""
 
     days: set[date]
     rest: str
     weekdays: set[date]
-    """The days that are named only by their weekday. In the past tense, they are a week earlier."""
+    """Days mentioned only by weekday. In the past tense, they refer to the previous week."""
     dates: set[date]
-    """The days that are named by their date."""
+    """Days mentioned by their date."""
 
 
 def find_days(text: str, languages: Iterable[Language], today: date) -> DayMentions:
-    """Return the days that a text names. An ambiguous mention, such as "next Friday", gives each of its readings."""
+    """Return the days mentioned in a text, including every reading of an ambiguous phrase such as "next Friday"."""
     rest = normalize_phrase(text)
     by_kind: dict[str, set[date]] = {"date": set(), "weekday": set()}
     for kind, pattern, read in _list_readers(load_grammars(languages), today):
@@ -50,16 +50,16 @@ def find_days(text: str, languages: Iterable[Language], today: date) -> DayMenti
             with suppress(ValueError, OverflowError):  # such as 31 April, or a day beyond the calendar
                 by_kind.setdefault(kind, set()).update(read(match))
         if matches:
-            # Matched text is removed, or "the day after tomorrow" would also be read as "tomorrow".
+            # Remove the match, so that "the day after tomorrow" is not also read as "tomorrow".
             rest = pattern.sub(" ", rest)
 
-    if by_kind["date"] or "day_of_month" in by_kind:  # The weekday of "Friday, 20 March" names no second day.
+    if by_kind["date"] or "day_of_month" in by_kind:  # In "Friday, 20 March", the weekday is not a separate day.
         by_kind["weekday"].clear()
     return DayMentions(set[date]().union(*by_kind.values()), rest, by_kind["weekday"], by_kind["date"])
 
 
 def _list_readers(grammars: Sequence[Grammar], today: date) -> Iterator[tuple[str, re.Pattern[str], _Reader]]:
-    """Yield each kind of mention with its pattern and its reader, in the order in which they are tried."""
+    """Yield (kind, pattern, reader) tuples in the order they should be tried."""
     for grammar in grammars:
         for pattern in grammar.dates:
             if "day" in pattern.groupindex:
@@ -73,14 +73,14 @@ def _list_readers(grammars: Sequence[Grammar], today: date) -> Iterator[tuple[st
 
 
 def _read_nearest_date(grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
-    """Return the matched date. Without a year, take the one that puts it nearest to today."""
+    """Return the matched date. If it has no year, choose the year that is closest to today."""
     spans = read_date(match, grammar, range(today.year - 1, today.year + 2))
     days = [first for first, end in spans if (end - first).days == 1]
     return sorted(days, key=lambda day: abs(day - today))[:1]
 
 
 def _read_past_day(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
-    """Return the day of a mention such as "two days ago"; nothing for a longer period, such as "a month ago"."""
+    """Return the day for a phrase such as "two days ago". Longer periods give an empty list."""
     first, end = count_back(kind, match, grammar, today)
     return [first] if (end - first).days == 1 else []
 
@@ -95,7 +95,7 @@ def _read_coming_days(kind: str, grammar: Grammar, today: date, match: re.Match[
 
 
 def _count_ahead(kind: str, match: re.Match[str], grammar: Grammar, weekday: int) -> list[int]:
-    """Return the days that a mention may mean, as distances from a day with this weekday.
+    """Return the days that a mention could refer to, as offsets from today's `weekday`.
 
     `kind` is a key of `Language.coming`. Monday is weekday 0.
     """

@@ -1,4 +1,4 @@
-"""Find the passage of a long text that fits a query, by its words."""
+"""Find the passage of a long text that best matches a query's keywords."""
 
 from __future__ import annotations
 
@@ -9,29 +9,30 @@ from mnemolog.projections.words.splitting import QUESTION_MARK
 from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
-"""The position after ". ", "! ", "? ", a line break, or their Chinese forms. Splitting there loses no character."""
+"""Matches the position after ". ", "! ", "? ", a line break or Chinese punctuation, without consuming text."""
 _SENTENCE_END_AFTER_WORD = re.compile(rf"(?<!\d\. )(?:{_SENTENCE_END.pattern})")
 """The same, but not after a digit and a dot, as in "12. "."""
 _CUT = "…"
 _MAX_QUERY_CHARACTERS = 2_000
 _QUESTION_BYTES = 150
-"""Of a longer question, `add_last_question` keeps only the end."""
+"""`add_last_question` keeps only the end of longer questions."""
 
 
 def split_sentences_keeping_dates(text: str) -> list[str]:
-    """Return the sentences and lines of a text. The dot of "12. März" or "2026. 5. 4." ends no sentence."""
+    """Split a text into sentences and lines, ignoring the dots in dates such as "12. März" or "2026. 5. 4."."""
     return [sentence for sentence in _SENTENCE_END_AFTER_WORD.split(text) if sentence.strip()]
 
 
 def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: bool = False) -> str:
-    """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked.
+    """Return the best sentence and as much surrounding text as fits, or the beginning if nothing matches.
 
-    With `prefers_beginning`, only the end is cut if the best sentence still fits then.
+    Cuts are marked with an ellipsis. With `prefers_beginning`, the passage starts at the beginning if it can still
+    include the best sentence.
     """
     room = most_bytes - 2 * len(_CUT.encode())
     pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
 
-    # The passage is `pieces[start:end]`. It begins as the best piece, which is the first if all score 0.
+    # The passage is `pieces[start:end]`. Start from the best piece, or the first if all score 0.
     index = TermIndex()
     index.add(pieces)
     start = int(index.scores(keep_ends(query, _MAX_QUERY_CHARACTERS)).argmax())
@@ -61,12 +62,12 @@ def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: b
 
 
 def add_last_question(passage: str, text: str) -> str:
-    """Return a passage together with the last question of its text, which is the one that a reply answers.
+    """Add the text's last question to a passage, because that is the question a reply answers.
 
     `passage` is a result of `find_passage` for `text`, or "" to get only the question. For the text "Hi. It is booked.
     Pay there. Any allergy?", the passage "…It is booked.…" becomes "…It is booked.… Any allergy?".
     """
-    # The question runs from the last sentence break to the last question mark. Without a mark, it is empty.
+    # The question runs from the last sentence break to the last question mark, and is empty if there is none.
     question_end = max((mark.end() for mark in QUESTION_MARK.finditer(text)), default=0)
     ending = text[:question_end].encode()[-_QUESTION_BYTES:].decode(errors="ignore")
     sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip("?\uff1f! \n"))]
@@ -78,7 +79,7 @@ def add_last_question(passage: str, text: str) -> str:
     earlier, later = sorted([(passage_start, passage_start + len(bare_passage)), (question_start, question_end)])
     end = max(earlier[1], later[1])
 
-    # If words lie between the parts, an ellipsis replaces them. Otherwise the parts are one stretch of the text.
+    # Replace any words between the two parts with an ellipsis.
     if text[earlier[1] : later[0]].strip():
         kept = f"{text[earlier[0] : earlier[1]]}{_CUT} {text[later[0] : end]}"
     else:
@@ -87,18 +88,18 @@ def add_last_question(passage: str, text: str) -> str:
 
 
 def _split(sentence: str, most_bytes: int) -> list[str]:
-    """Return a sentence whole, or in pieces that fit, cut between words if it has any."""
+    """Split a sentence into pieces that fit, between words where possible."""
     if len(sentence.encode()) <= most_bytes:
         return [sentence] if sentence else []
 
     # A character has up to four bytes in UTF-8, and one character is reserved for the space that ends a piece.
     characters = most_bytes // 4 - 1
-    # The longest run that ends with a word, or else the longest run.
+    # Match the longest run that ends at a word boundary, if there is one.
     return re.findall(rf"(?s).{{1,{characters}}}(?:\s|$)|.{{1,{characters}}}", sentence)
 
 
 def keep_ends(text: str, max_characters: int) -> str:
-    """Shorten a text to its beginning and its end: people ask before or after what they paste."""
+    """Keep only the beginning and end of a long text, because users ask their question before or after pasted text."""
     return (
         text if len(text) <= max_characters else f"{text[: max_characters // 2 - 1]} {text[-(max_characters // 2) :]}"
     )

@@ -1,4 +1,4 @@
-"""Read a query by its words: its language, its subject, and whether it is small talk."""
+"""Detect a query's language and subject, and whether it is small talk."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _SYLLABLE = re.compile(f"[{HAN}{_KANA}{_HANGUL}]")
 _SCRIPTS = {JAPANESE: re.compile(f"[{_KANA}]"), KOREAN: re.compile(f"[{_HANGUL}]"), CHINESE: re.compile(f"[{HAN}]")}
 """Japanese and Korean come first, because they also use Chinese characters."""
 _SYLLABLE_GAP = re.compile(f"(?<=[{HAN}{_KANA}{_HANGUL}]) (?=[{HAN}{_KANA}{_HANGUL}])")
-"""The space that joining the results of `split_words` leaves between two such characters."""
+"""Matches the space left between two CJK characters when the output of `split_words` is joined."""
 _STRETCHED = re.compile(r"([a-z])\1+")
 """A repeated letter, as in "heyyy", but also in "good"."""
 _LAUGHTER = re.compile(r"(ha|he|ja){2,}h?")
 _SMALL_TALK_CHARACTERS = 120
 _STEERING_WORDS = 4
 _UNSPACED_CHARACTER = re.compile(f"[{HAN}\u0e00-\u0eff\u3040-\u30ff]")
-"""A Chinese, Thai, Lao or Japanese character. These scripts have no spaces by which to count words."""
+"""Chinese, Thai, Lao and Japanese characters. These scripts do not separate words with spaces."""
 _UNSPACED_WORD_CHARACTERS = 3
 
 Words = tuple[str, ...]
@@ -48,14 +48,14 @@ class Phrases:
         return {word for phrase in self._phrases for word in phrase}
 
     def match(self, words: Words, start: int = 0) -> int:
-        """Return the number of words of the longest phrase that begins at `start`, or 0."""
+        """Return the length in words of the longest phrase that begins at `start`, or 0."""
         if start >= len(words) or words[start] not in self._first_words:
             return 0
         sizes = range(min(self._longest, len(words) - start), 0, -1)
         return next((size for size in sizes if words[start : start + size] in self._phrases), 0)
 
     def occur_in(self, words: Words) -> bool:
-        """Tell whether any of the phrases is among the words."""
+        """Return whether any phrase occurs in `words`."""
         return any(self.match(words, start) for start, word in enumerate(words) if word in self._first_words)
 
     def split(self, words: Words) -> list[Words]:
@@ -71,7 +71,7 @@ class Phrases:
 
 
 class Vocabulary:
-    """The lists of a language, ready to be matched. English small talk is understood in every language."""
+    """A language's word lists, prepared for matching. English small talk is recognised in every language."""
 
     def __init__(self, language: Language) -> None:
         self._language = language
@@ -81,10 +81,10 @@ class Vocabulary:
         small_talk = [*greetings, *thanks, *(source.acknowledgements for source in languages), OTHER_ACKNOWLEDGEMENTS]
 
         self.addresses = Phrases(*greetings, *thanks)
-        """The phrases that a name may follow: "Hello Ann", "Thanks Bob"."""
+        """Phrases that can be followed by a name, as in "Hello Ann" or "Thanks Bob"."""
         self.small_talk = Phrases(*small_talk)
         self.chatter = Phrases(*small_talk, language.fillers)
-        """All that a text of small talk may consist of. At least one phrase must be in `small_talk`."""
+        """All phrases that can appear in small talk, which must also include one from `small_talk`."""
         self.talking = Phrases(language.talking)
         self.past = Phrases(language.past, language.talking, language.since)
         self.since = Phrases(language.since)
@@ -93,36 +93,36 @@ class Vocabulary:
         plain = (language.fillers, language.function_words, language.talking, language.past)
         self._plain_lists = (*plain, language.thanks, "hi hello hey ok okay please")
         self.plain = Phrases(*self._plain_lists)
-        """The phrases that name no subject."""
+        """Phrases that carry no topic."""
 
     @cached_property
     def recalling(self) -> Phrases:
-        """The phrases that name no subject in a question about the user or about all earlier talk."""
+        """Phrases to ignore in general questions about the user or past conversations."""
         return Phrases(*self._plain_lists, self._language.greetings, self._language.recalling)
 
     @cached_property
     def about_person(self) -> re.Pattern[str]:
-        """The pattern of a question about the user in general."""
+        """Matches general questions about the user."""
         return re.compile(normalize_text(self._language.about_person).replace("<verb>", r"(?P<verb>\w+(?: \w+)?)"))
 
     @cached_property
     def about_talk(self) -> re.Pattern[str]:
-        """The pattern of a question about earlier talk."""
+        """Matches questions about past conversations."""
         return re.compile(normalize_text(self._language.about_talk))
 
     @cached_property
     def asking_again(self) -> Phrases:
-        """The phrases that name no subject in a question for an earlier answer."""
+        """Phrases to ignore in a request for an earlier answer."""
         return Phrases(*self._plain_lists, self._language.asking_again)
 
     @cached_property
     def about_answer(self) -> re.Pattern[str]:
-        """The pattern of a question for an earlier answer."""
+        """Matches requests for an earlier answer."""
         return re.compile(self._language.about_answer)
 
     @cached_property
     def about_plans(self) -> re.Pattern[str]:
-        """The pattern of a question for plans."""
+        """Matches questions about plans."""
         return re.compile(normalize_text(self._language.about_plans))
 
 
@@ -139,7 +139,7 @@ def split_words(text: str) -> Words:
 
 
 def join_words(words: Words, language: Language) -> str:
-    """Return words as the text that a language's patterns of questions are matched against."""
+    """Join words into the form that the language's question patterns expect."""
     return (" " if language.spaced else "").join(words)
 
 
@@ -149,7 +149,7 @@ def _collect_common_words(language: Language) -> frozenset[str]:
 
 
 def detect_languages(words: Words) -> list[Language]:
-    """Return the language of the words' script, and the spaced languages that know the most of the words."""
+    """Guess the languages of some words, from their script and from the most matches with common words."""
     text = "".join(words)
     by_script = [language for language, script in _SCRIPTS.items() if script.search(text)][:1]
     counts = {
@@ -170,7 +170,7 @@ def find_subject(words: Words, language: Language) -> list[str]:
 
 
 def is_request(text: str) -> bool:
-    """Tell whether a text asks for something: by a question mark, or by the words that its language has for that."""
+    """Return whether a text is a question or request, based on a question mark or the language's request words."""
     if has_question(text):
         return True
     words = split_words(text)
@@ -179,19 +179,19 @@ def is_request(text: str) -> bool:
 
 
 def is_steering(text: str) -> bool:
-    """Return whether a text is an instruction so short that it must concern the current work, such as "push it"."""
+    """Return whether a text is a short instruction about the current work, such as "push it"."""
     word_count = len(text.split()) + len(_UNSPACED_CHARACTER.findall(text)) // _UNSPACED_WORD_CHARACTERS
     return word_count <= _STEERING_WORDS and not has_question(text)
 
 
 def is_small_talk(text: str) -> bool:
-    """Tell whether a text only greets, thanks or agrees. A short text without words counts too."""
+    """Return whether a text is only a greeting, thanks or agreement. Short texts without words also count."""
     if len(text) > _SMALL_TALK_CHARACTERS:
         return False
     if not (words := split_words(text)):
         return True
 
-    # Most texts soon have a word of no list. Only the last word may be one: the name of whoever is greeted.
+    # Exit early on an unknown word. Only the last word may be unknown, because it could be a name.
     if not _collect_chatter_words().issuperset(map(_shorten_stretched, words[:-1])):
         return False
 
@@ -213,8 +213,8 @@ def _collect_chatter_words() -> frozenset[str]:
 
 
 def is_pleasantry(text: str) -> bool:
-    """Tell whether a text is small talk with a greeting or thanks, and without a name."""
-    if not is_small_talk(text.lower()):  # Only a capital letter lets a name pass as small talk.
+    """Return whether a text is a greeting or thanks that does not include a name."""
+    if not is_small_talk(text.lower()):  # Lowercasing stops names from being accepted.
         return False
     words = split_words(text)
     return any(load_vocabulary(language).addresses.occur_in(words) for language in LANGUAGES)
@@ -227,8 +227,8 @@ def _shorten_stretched(word: str) -> str:
     if not _STRETCHED.search(word):
         return word
 
-    # Try the word as it is, with runs cut to two letters ("coool"), and to one ("heyyy"). A double letter inside a word
-    # is ordinary spelling.
+    # Try the original word, then shorten repeated letters to two ("coool") and to one ("heyyy"). Double letters inside
+    # a word are normal spelling.
     small_talk = load_vocabulary(ENGLISH).small_talk
     forms = (word, _STRETCHED.sub(r"\1\1", word), _STRETCHED.sub(r"\1", word))
     is_stretched = word != forms[1] or word[-2:] == word[-1] * 2

@@ -1,4 +1,4 @@
-"""Decide which of an owner's memories a question is about, before any is ranked or read."""
+"""Select the memories that are eligible for a query, before ranking or reading them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class MemoryFilter(NamedTuple):
     identical: Sequence[int] = ()
     """The positions of the eligible memories that equal the query."""
     on_topic: Mask | None = None
-    """The eligible memories that lie in a named period or name its day. Any other needs a high score."""
+    """Eligible memories from the requested period, or that mention its date. Others need a high score."""
     has_copies: Mask | None = None
     """The memories that represent older copies of their text. Those copies are not eligible."""
 
@@ -33,7 +33,7 @@ class MemoryFilter(NamedTuple):
 
 
 def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies: bool = False) -> MemoryFilter:
-    """Return the filter of a question. Unless `with_copies`, a prompt gets only the newest of equal texts."""
+    """Build the filter for a question. For prompts, only the newest duplicate is kept unless `with_copies` is set."""
     if not len(words.dates):
         return MemoryFilter(words.eligible, words.identical)
 
@@ -43,7 +43,7 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
     on_topic = None
     if question.named_periods is not None:
-        # The index of terms may have grown since the match.
+        # The term index may have grown since the match.
         naming = find_day_words(words.texts, question.named_days)
         on_topic = flag_periods(words.dates, question.named_periods)
         on_topic[naming[naming < len(on_topic)]] = True
@@ -62,12 +62,12 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
 
 def _flag_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
-    """Return two masks: the older copies of equal texts, and the newest copies, which represent them.
+    """Return masks of the older duplicates, and of the newest duplicates that represent them.
 
-    A copy outside a named period may score too low to pass, so it does not represent a copy inside.
+    A copy outside the requested period may score too low, so it never represents a copy inside.
     """
     is_older, has_copies = np.zeros((2, len(eligible)), bool)
-    places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # Of equally new ones, the first stays.
+    places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # On a tie, keep the first.
     # With a named period, the lowest bit separates the copies inside it from those outside.
     texts = words.text_numbers[places] if on_topic is None else 2 * words.text_numbers[places] + on_topic[places]
 

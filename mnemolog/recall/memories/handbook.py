@@ -1,7 +1,7 @@
-"""What recall knows of a memory that was imported from a page of a handbook, or from a file of notes.
+"""Special handling for memories imported from handbook pages or note files.
 
-Such a memory begins with its headings, as in "Travel / Hotels: Book through the portal." Its metadata names its
-`section`, and its page as `origin`. A context has only a few *places* for shared memories (`WEIGHTS.shared_places`).
+These memories start with their headings, as in "Travel / Hotels: Book through the portal." Their metadata includes the
+`section` and the page (`origin`). A context has only a few slots for shared memories (`WEIGHTS.shared_places`).
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ _MOST_HEADING_CHARACTERS = 300
 _MOST_ASKED_HEADING_CHARACTERS = 100
 _MOST_NAME_CHARACTERS = 80
 _NAME_WORD = re.compile(r"""[^\s\[\]()":]+""")
-"""A word of a file's name, without the signs by which it could pass for another part of a context."""
+"""A word in a file name, excluding characters that could imitate the context's markup."""
 _STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
-"""Two numbered items, of which the first may follow the headings."""
+"""Matches two numbered list items. The first may directly follow the headings."""
 _LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
-"""A line that begins with "- " or "1. ", or the label that an import gives a table's row."""
+"""Matches a list item, or the label that the importer adds to a table row."""
 _PART_NUMBER = re.compile(r"\(incomplete: part (\d{1,6}) of")
 """The label of a text that an import has split, as in "(incomplete: part 2 of"."""
 _WORD = re.compile(r"\w+")
 _SHORT_CHARACTERS = 500
 _SEARCHED_CHARACTERS = 3_000
 _LEAST_STEPS_SHARE = 0.8
-"""Steps need this share of the score of the paragraph whose place they take."""
+"""The fraction of a paragraph's score that numbered steps need in order to replace it."""
 
 
 def find_headings(row: MemoryRow) -> str:
-    """Return the headings with which a memory's text begins, such as "Travel / Hotels: ", or ""."""
+    """Return the headings at the start of a memory, such as "Travel / Hotels: ", or ""."""
     metadata = _read_metadata(row)
     section = next(filter(None, map(metadata.get, (SUBJECT, *reversed(LABEL_COLUMNS), "section"))), None)
     if not isinstance(section, str):
@@ -47,7 +47,7 @@ def find_headings(row: MemoryRow) -> str:
 
 
 def name_note(row: MemoryRow) -> str:
-    """Return the label of a user's imported note, such as `in note "Mia"`, or "" if its file's name adds nothing."""
+    """Return a label for an imported note, such as `in note "Mia"`, or "" if the file name is redundant."""
     metadata = _read_metadata(row) if (row.get("key") or "").startswith("notes/") else {}
     source = metadata.get("source")
     if "origin" not in metadata or not isinstance(source, str):
@@ -59,20 +59,20 @@ def name_note(row: MemoryRow) -> str:
 
 
 def has_steps(text: str) -> bool:
-    """Tell whether a memory's text has numbered steps."""
+    """Return whether a text contains numbered steps."""
     return _STEPS.search(text, endpos=_SEARCHED_CHARACTERS) is not None
 
 
 def remove_heading_words(query: str, headings: str) -> str:
-    """Return a query without the words of a memory's headings. Those fit all of its text, so they select no passage."""
+    """Remove a memory's heading words from a query, because they cannot help to choose a passage."""
     heading_words = _find_words(headings)
     return _WORD.sub(lambda word: "" if word[0].casefold() in heading_words else word[0], query)
 
 
 def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> SearchQuestion | None:
-    """Return a search within the sections that the query may name, or None if the first `hits` are enough.
+    """Return a follow-up search in the sections that the query may refer to, or None if `hits` is enough.
 
-    A long procedure scores below the many short texts that mention its heading's words, so the limit may have cut it.
+    Long procedures score lower than short texts that mention their heading, so the first search may miss them.
     """
     heading = question.text.strip(" \n.?!")
     if len(hits) < question.limit or not 0 < len(heading) <= _MOST_ASKED_HEADING_CHARACTERS:
@@ -91,10 +91,10 @@ def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> S
 
 
 def order_shared(hits: Sequence[RankedMemory], section_hits: Sequence[RankedMemory], query: str) -> list[RankedMemory]:
-    """Return shared hits in the order in which they get a context's places, with scores to match.
+    """Order shared hits for inclusion in a context, and reassign their scores to match.
 
-    If the query is a heading, its section comes first. A score cannot tell a heading from the same words in a text.
-    `section_hits` answer `ask_for_section`, and count only if the query names them.
+    If the query is a heading, its section comes first, because scores cannot distinguish headings from body text.
+    `section_hits` are the results of `ask_for_section`, and are only used if the query matches their heading.
     """
     query_words = _find_words(query) if len(query) <= _MOST_HEADING_CHARACTERS else set()
     named = {hit.memory["id"]: hit for hit in (*hits, *section_hits) if _is_under_heading(hit, query_words)}
@@ -112,7 +112,7 @@ def _get_section(hit: RankedMemory) -> str:
 
 
 def _is_under_heading(hit: RankedMemory, query_words: set[str]) -> bool:
-    """Tell whether a query has one of a hit's headings whole, and no word that is in none of them."""
+    """Return whether a query contains a complete heading of the hit, and only words from its headings."""
     headings = find_headings(hit.memory)
     if not query_words <= _find_words(headings):
         return False
@@ -133,10 +133,10 @@ def _find_words(text: str) -> set[str]:
 
 
 def _prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
-    """Return the hits with a page's steps among those that get a place. Pins need no place.
+    """Move a page's numbered steps into the top hits. Pinned memories do not count towards the limit.
 
-    All units of a page have its title's words, and the short ones score highest. So a page's steps take the place of
-    the last of its short paragraphs, if they score nearly as well. The best hit always keeps its place.
+    Every chunk of a page contains its title, and short chunks score highest. The steps therefore replace the page's
+    last short paragraph if they score nearly as well. The best hit is never replaced.
     """
     ranked = [hit for hit in hits if not hit.memory.get("pinned")]
     places = WEIGHTS.shared_places
@@ -153,7 +153,7 @@ def _prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
 
 
 def _gives_way(hit: RankedMemory, steps: RankedMemory) -> bool:
-    """Tell whether a hit is a short, plain paragraph from the page of `steps`, and scores little better."""
+    """Return whether a hit is a short paragraph from the same page as `steps`, with only a slightly better score."""
     text = hit.memory["content"]
     if len(text) > _SHORT_CHARACTERS or _LIST_OR_ROW.search(text) or steps.score < _LEAST_STEPS_SHARE * hit.score:
         return False

@@ -1,7 +1,7 @@
-"""Search an owner's memories as they were, with the ranking of the present.
+"""Search an owner's memories as they were at an earlier time, using the current ranking.
 
-A memory that has not changed since still has its terms and its vector. Only the others are read from the log and
-embedded again; newer ones count for nothing, not even for the rarity of words. Hits are read from the log, too.
+Unchanged memories reuse their terms and vectors. Changed memories are read from the log and re-embedded. Newer memories
+are ignored, even for word frequencies. Hits are always read from the log.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ class PastSearch:
         self._past = past
         self._nearest_today = nearest_today
         self._today = WordMatches([], {}, np.zeros(0), TermIndex())
-        """The word matches of today's memories."""
+        """The keyword matches for the current memories."""
         self._is_unchanged = np.zeros(0, bool)
-        """For each position in `_today`, whether that memory was the same at the past moment."""
+        """For each position in `_today`, whether the memory is unchanged since the requested time."""
         self._replayed: dict[str, PastMemory] = {}
-        """By id, the other memories as they were then, read from the log."""
+        """The past versions of changed memories, read from the log and keyed by id."""
 
     async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
         """Return the best memories. Without `unchanged`, all are replayed."""
@@ -63,7 +63,7 @@ class PastSearch:
         query = self._question.text
         where = self._question.where
 
-        # The replayed memories by their new positions, which follow today's.
+        # Number the replayed memories after the current ones.
         rows = dict(enumerate((past_memory.memory for past_memory in self._replayed.values()), len(self._is_unchanged)))
         today.texts.add([row["content"] for row in rows.values()])
         names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
@@ -95,7 +95,7 @@ class PastSearch:
     async def _find_nearest_unchanged(
         self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
     ) -> list[VectorHit]:
-        """Search today's index for memories unchanged since the moment, widening until `top` or all are found."""
+        """Search the current index for unchanged memories, widening the search until `top` or all are found."""
         unchanged_places = np.flatnonzero(self._is_unchanged)
         count = top
         while len(unchanged_places):
@@ -110,7 +110,7 @@ class PastSearch:
 
             if len(unchanged_hits) >= top or len(hits) <= count:
                 return unchanged_hits
-            # Newer and changed memories have taken places in today's index, so more are asked for.
+            # Newer and changed memories used up some of the results, so request more.
             count *= 4
         return []
 

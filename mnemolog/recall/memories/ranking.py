@@ -1,12 +1,12 @@
 """Rank one owner's memories, present or past.
 
-1. Candidates are the best by meaning and the best by words, among the memories that the question is about
-   (`filter`). So the number of rows read does not grow with the number of excluded memories.
-2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
-   by meaning alone, `similarity` and `threshold` use the plain cosine.
-3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
+1. Candidates are the best semantic and keyword matches among the eligible memories (see `filter`), so excluded memories
+   do not increase the number of rows read.
+2. The score is a weighted mean of the two. The semantic score gives rare words more weight (`query.weigh_query`), but
+   purely semantic searches, `similarity` and `threshold` use the plain cosine.
+3. An exact match comes first, because a model may not distinguish `Mood: 🎉` from `Mood: 😢`.
 
-A memory's *name* is its id with the version of its text. Its *place* is its index in the arrays of `WordMatches`.
+A memory's *name* is its id and text version. Its *place* is its index in the `WordMatches` arrays.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from mnemolog.recall.planning.query import WeightedQuery, weigh_query
 from mnemolog.recall.weights import WEIGHTS
 
 _MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
-"""Candidates per requested memory. If they are too few, more are read."""
+"""The initial number of candidates per requested result."""
 _COMPARISONS_PER_LOOKUP = 12
-"""One lookup by id costs the index as much as this many comparisons.
+"""A lookup by id costs about as much as this many vector comparisons.
 
-So ids are passed only if a smaller share is eligible. Otherwise all memories are compared, and the hits filtered.
+Ids are therefore only passed if few memories are eligible. Otherwise the hits are filtered afterwards.
 """
 _ROUNDING = 1e-6
 """Cosines that differ by less count as equal."""
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
-"""Stands for word matches that are not loaded yet. A search by meaning may never need them."""
+"""A placeholder until keyword matches are loaded. Semantic searches may never need them."""
 
 Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
 """Takes a vector, a limit, and the ids to search among (None for all). Returns the hits, nearest first."""
@@ -56,10 +56,10 @@ class Candidate(NamedTuple):
 
 
 class _Meaning(NamedTuple):
-    """How near some memories are to a query.
+    """The semantic scores of some memories for a query.
 
-    `scores` rank them, and `similarities` are the plain cosines that a caller sees. No other memory scores above
-    `farthest`, and if the index `is_exhausted`, none reaches the threshold.
+    `scores` is used for ranking, and `similarities` contains the plain cosines shown to callers. No other memory scores
+    above `farthest`. If `is_exhausted` is true, no other memory reaches the threshold.
     """
 
     scores: CosineByVersion
@@ -69,7 +69,7 @@ class _Meaning(NamedTuple):
 
 
 class MemoryRanking:
-    """One search: `prepare`, then `rank`."""
+    """Ranks the memories for one search. Call `prepare`, then `rank`."""
 
     def __init__(
         self,
@@ -99,8 +99,9 @@ class MemoryRanking:
             self._filter = filter_memories(self._words, self._question)
 
     async def rank(self, query: Encoding | None) -> list[RankedMemory]:
-        """Return the best memories; without an encoding, by words, or none in the mode "meaning"."""
-        # Only its row tells whether a candidate may be shown. So the search widens until enough are, or none is left.
+        """Return the best memories. Without an encoding, use keywords only, or return nothing in "meaning" mode."""
+        # Visibility is only known after reading a row, so widen the search until there are enough hits or no candidates
+        # remain.
         count = limit = self._question.limit
         while True:
             if self._question.newest_first:
@@ -113,18 +114,18 @@ class MemoryRanking:
             candidates = self._sort(candidates)
             hits, refused = await self._read_best(candidates, count)
             if self._filter.stands_for_copies(map(self._words.place, refused)):
-                # The newest of equal texts may have expired just now, and then an older one takes its place.
+                # The newest duplicate may have just expired, so let an older one replace it.
                 self._filter = filter_memories(self._words, self._question, with_copies=True)
             elif exhausted or len(hits) >= limit:
                 return hits[:limit]
             else:
-                await self._load_words()  # A search by meaning may have met retired memories.
+                await self._load_words()  # A semantic search may have returned retired memories.
                 count *= 4
 
     async def _read_best(
         self, candidates: Sequence[Candidate], page_size: int
     ) -> tuple[list[RankedMemory], set[TextVersion]]:
-        """Read candidates until there are enough hits. Return these, and the candidates that may not be shown."""
+        """Read candidates until there are enough hits. Return the hits and the rejected candidates."""
         hits: list[RankedMemory] = []
         refused: set[TextVersion] = set()
         for start in range(0, len(candidates), page_size):
@@ -138,7 +139,7 @@ class MemoryRanking:
         return hits, refused
 
     def _score_dates(self, count: int) -> tuple[list[Candidate], bool]:
-        """Return the newest memories with scores that fall from 1 to 0.5, and whether there are no others."""
+        """Return the newest memories, scored from 1 down to 0.5, and whether all were returned."""
         dates = self._words.dates
         eligible = self._filter.eligible
         places = np.arange(len(dates)) if eligible is None else np.flatnonzero(eligible)
@@ -147,10 +148,10 @@ class MemoryRanking:
         return [Candidate(name, 1 - rank / (2 * count), None) for rank, name in enumerate(names)], len(places) <= count
 
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
-        """Return the nearest memories, and whether there are no others."""
+        """Return the nearest memories, and whether the search is exhausted."""
         nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
 
-        # A tie at the top, or a cosine just below 1, may hide the query's own text. Only the words can tell.
+        # A tie or a cosine just below 1 may conceal an exact match, so check the keywords.
         cosines = list(nearest_cosines.values())
         is_tie = len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]
         if is_tie or any(LEAST_COSINE_ACROSS_PRECISIONS <= cosine < 1 - _ROUNDING for cosine in cosines):
@@ -160,7 +161,7 @@ class MemoryRanking:
         return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
 
     async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
-        """Return the best candidates, and whether there are no others. Outside a named period, they must be strong."""
+        """Return the best candidates, and whether the search is exhausted."""
         eligible = self._filter.eligible
         on_topic = self._filter.on_topic
         candidates, highest_left = await self._score_among(query, count, eligible)
@@ -179,10 +180,10 @@ class MemoryRanking:
         return highest_left is None or highest_left < self._find_least_score()
 
     def _find_least_score(self) -> float:
-        """Return the score that a hit needs, which only a question with `must_match` limits."""
+        """Return the minimum score for a hit. There is no minimum unless `must_match` is set."""
         if not self._question.must_match:
             return -math.inf
-        # From 0 for one memory to 1 for many, since chance matches score higher among more.
+        # Raise the minimum with the number of memories, because chance matches become more likely.
         share = min(math.log(len(self._words.scores) or 1, WEIGHTS.many_memories), 1.0)
         return WEIGHTS.match_among_one + share * (WEIGHTS.match_among_many - WEIGHTS.match_among_one)
 
@@ -199,7 +200,7 @@ class MemoryRanking:
         candidates = []
         for name in dict.fromkeys([*meaning.scores, *names]):
             score = self._score_words(name)
-            # If the search does not wait for the index, a memory without a vector is judged by its words alone.
+            # If the search does not wait for indexing, score unembedded memories by keywords alone.
             if name in meaning.scores or self._question.waits:
                 score = share * meaning.scores.get(name, 0) + (1 - share) * score
             candidates.append(Candidate(name, score, meaning.similarities.get(name)))
@@ -209,7 +210,7 @@ class MemoryRanking:
         return candidates, share * meaning.farthest + (1 - share) * (words_left or 0.0)
 
     def _find_by_words(self, count: int, among: Mask | None) -> tuple[list[TextVersion], float | None]:
-        """Return the best memories by words, and an upper bound for the others' scores; None if none matters."""
+        """Return the best keyword matches, and an upper bound on the other scores, or None if they don't matter."""
         scores = self._words.scores
         places = select_best(scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
         identical = [place for place in self._filter.identical if among is None or among[place]]
@@ -223,11 +224,12 @@ class MemoryRanking:
     async def _find_by_meaning(
         self, query: Encoding, count: int, among: Mask | None, by_words: Sequence[TextVersion]
     ) -> _Meaning:
-        """Find the nearest memories, and compare the query with those that only words have found."""
+        """Find the nearest memories, and compute cosines for those found only by keywords."""
         weighted = WeightedQuery(query.vector) if self._question.threshold else weigh_query(query, self._words.texts)
         nearest, is_exhausted = await self._find_near(weighted.vector, _MEANING_CANDIDATES * count, among)
 
-        # The cosines of a weighted vector are no similarities. A prompt shows none, so it does not fetch them.
+        # Weighted cosines cannot be reported as similarities. Prompts don't show similarities, so skip the extra
+        # lookup.
         is_plain = weighted.tokens is None
         similarities = dict(nearest) if is_plain else {}
         uncompared = [name for name in by_words if name not in nearest]
@@ -237,7 +239,7 @@ class MemoryRanking:
 
         # Candidates found only by words are ranked by their plain cosine, which saves a third call to the index.
         farthest = min(nearest.values(), default=1.0)
-        ceiling = 1.0 if is_exhausted else farthest  # A vector that a full search has missed was added meanwhile.
+        ceiling = 1.0 if is_exhausted else farthest  # A vector that the search missed must have been added since.
         scores = {name: min(similarities[name], ceiling) for name in by_words if name in similarities} | nearest
         return _Meaning(scores, similarities, farthest, is_exhausted)
 
@@ -271,7 +273,7 @@ class MemoryRanking:
     async def _find_near(
         self, vector: Sequence[float], top: int, eligible: Mask | None
     ) -> tuple[CosineByVersion, bool]:
-        """Return about `top` nearest of the eligible memories, and whether no others reach the threshold."""
+        """Return about `top` of the nearest eligible memories, and whether no others reach the threshold."""
         words = self._words
         candidate_ids = None
         if eligible is not None:
@@ -294,7 +296,7 @@ class MemoryRanking:
         return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
 
     def _round_up_identical(self, cosines: CosineByVersion) -> CosineByVersion:
-        """Give the query's own text the cosine 1, also if the model has made its vector in another precision."""
+        """Round an exact match's cosine up to 1, even if its vector was computed at a different precision."""
         names = self._list_names(self._filter.identical)
         return cosines | {name: 1.0 for name in names if cosines.get(name, 0) >= LEAST_COSINE_ACROSS_PRECISIONS}
 

@@ -1,14 +1,14 @@
-"""Search the memories of one owner by meaning and by words; `ranking` orders them.
+"""Search an owner's memories by meaning and keywords. See `ranking` for the scoring.
 
-1. A search waits until the index has the last change of the owner's own texts. So a new memory is found at once, and
-   another tenant's import delays nobody.
-2. Hits are read from the view, so that a lagging index shows neither erased nor old content. If a memory is gone, has
-   another text now or no longer meets the condition, a later hit takes its place.
-3. If the index is behind, unavailable, or lost during the search, a strict search fails. Any other search falls back to
-   words, and reports how many memories are affected.
+1. A search waits for the index to include the owner's latest change. New memories are therefore found immediately, and
+   other tenants' imports cause no delay.
+2. Hits are read from the view, so a lagging index never exposes erased or outdated content. Hits that were deleted,
+   changed or no longer match the filter are replaced by later ones.
+3. A strict search fails if the index is behind, unavailable or lost. Other searches fall back to keywords, and report
+   how many memories are affected.
 
-The view's index "changed" ranks an owner's memories by the log offset of their last change. So `last_page[0][0] + 1` is
-the offset that the vector index must have reached.
+The view's "changed" index orders an owner's memories by the log offset of their last change, so the vector index must
+reach `last_page[0][0] + 1`.
 """
 
 from __future__ import annotations
@@ -105,8 +105,8 @@ class HybridSearch:
     ) -> SearchAnswer:
         """Search the memories as they were in the past.
 
-        If the index cannot help, all are read from the log and embedded. Raises Unavailable if embedding the query
-        times out.
+        Without a usable index, all memories are read from the log and embedded. Raises Unavailable if embedding the
+        query times out.
         """
         last_page = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
         if not last_page:
@@ -136,7 +136,7 @@ class HybridSearch:
     async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
         """Wait briefly for an owner's memories to be indexed, and return the progress.
 
-        Any query serves for the lookup.
+        The query's content does not matter.
         """
         index = keys.index("changed", *scope)
         last_page = await self._store.page(partition, index, limit=1, newest_first=True)
@@ -150,7 +150,7 @@ class HybridSearch:
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding
     ) -> tuple[Encoding | None, int]:
-        """Return the query's encoding, None if meaning is not used, and the number of memories not indexed yet.
+        """Return the query's encoding (None for a keyword search) and the number of unindexed memories.
 
         For a strict question, raises Unavailable if the index is unavailable or still behind after the wait.
         """

@@ -1,1 +1,1 @@
-"""Fit lines into a budget of tokens. `sections` has their order."""
+"""Fit lines into a token budget. `sections` defines their priority."""

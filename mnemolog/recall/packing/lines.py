@@ -1,14 +1,15 @@
-"""The lines of a context, and how they are written.
+"""Format the lines of a context.
 
     # Chat 1
     [2026-03-01] user: I live in Berlin. [since changed: Ann lives in Lisbon.]
     …
     [2026-03-09, also 2026-03-02] user: I had a migraine today
 
-1. A message follows the one that it followed in its chat, or else a separator: a chat's heading, or a line with "…".
-2. A stored text is one dated line without `<`, so it can neither close the block nor pass for another line.
-   Nor can it pass for a correction, a wish or a shared memory, which a bot may have copied from an earlier block.
-3. A whole answer keeps its line breaks. Each of its lines begins with `|`, so it cannot forge a line either.
+1. Messages that are not consecutive in their chat are separated by a chat heading or a "…" line.
+2. Each stored text becomes one dated line with `<` escaped, so it cannot close the block or forge another line.
+   Imitations of corrections, wishes and shared memories are also escaped, because a bot may have copied them from an
+   earlier block.
+3. Answers shown in full keep their line breaks, but each line is prefixed with `|` to prevent forgery.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ HEADING_TOKENS = estimate_tokens(_HEADING.format(1))
 _GAP = "…\n"
 GAP_TOKENS = estimate_tokens(_GAP)
 _LISTED_DAYS = 7
-"""A text that was said more often gets a count in place of its dates."""
+"""Texts repeated more often than this show a count instead of dates."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
 """The sign "<", with its full-width and small forms."""
 _IMITATION_BRACKET = re.compile(
@@ -46,22 +47,22 @@ class ContextLine(NamedTuple):
     id: str
     time: int
     stored: int
-    """When it was said, and when it arrived, in µs."""
+    """When the text was written and when it was stored, in µs."""
     speaker: str
     text: str
     score: float
     name: str = ""
     query: str = ""
-    """The search text that has found this line. It selects the passage of a long text."""
+    """The query that found this line, which is used to choose a passage from a long text."""
     headings: str = ""
-    """The beginning of a shared memory's text, which says where it is in its handbook."""
+    """The prefix of a shared memory that gives its location in the handbook."""
 
     # A message's place
     chat: Hashable = None
     """The agent and the conversation's name; None for a memory."""
     number: int = 0
     question: str | None = None
-    """The id of the message that an answer or a step was stored for."""
+    """The id of the question that this answer or step belongs to."""
     is_step: bool = False
     """Whether the message calls a tool, or is a tool's result."""
 
@@ -71,12 +72,12 @@ class ContextLine(NamedTuple):
     """The ids and texts of the memories that say what has changed since."""
     whole: bool = False
     repeats: Repeats | None = None
-    """When else the same text was said."""
+    """Other times when the same text was said."""
     only_with: Sequence[str] = ()
     """The ids of the later statements that may change this one."""
 
     def follows(self, other: ContextLine) -> bool:
-        """Return whether this message is a reply in the turn of `other`, or names no question and was stored next."""
+        """Return whether this message belongs to the same turn as `other`, or directly follows it if it has no turn."""
         if self.chat is None or self.chat != other.chat or self is other:
             return False
         if self.question:
@@ -86,7 +87,7 @@ class ContextLine(NamedTuple):
     def render(self, zone: tzinfo | None) -> str:
         """Format the line for the block: date, speaker, escaped text and corrections."""
         changes = "".join(f" [since changed: {_escape_imitations(_flatten(text))}]" for _, text in self.corrections)
-        # The role comes first, so that no name can make a message pass for a memory.
+        # Put the role first, so that a speaker's name cannot make a message look like a memory.
         name = f'named "{_escape_imitations(self.name)}"' if WISH_LABEL in self.name.casefold() else self.name
         speaker = f"{self.speaker} {name}".strip()
         if self.outdated and not changes:
@@ -115,12 +116,12 @@ def _escape_imitations(text: str) -> str:
 
 
 def identify_text(unit: Unit) -> Hashable:
-    """Return a unit's deduplication key. It includes the name, since "I" differs between two named speakers."""
+    """Return a unit's deduplication key. It includes the speaker's name, because "I" depends on who is speaking."""
     return tuple((line.name, fold_text(_BRACKET.sub("&lt;", _escape_imitations(line.text)))) for line in unit)
 
 
 def make_separators(lines: Sequence[ContextLine]) -> dict[str, str]:
-    """Return what precedes messages, by id: a heading where one of several chats begins, and else any gap."""
+    """Return the separator to put before each message, by id: a chat heading or a gap marker."""
     chats = dict.fromkeys(line.chat for line in lines if line.chat is not None)
     chat_numbers = {chat: number for number, chat in enumerate(chats, 1)}
 
@@ -140,12 +141,12 @@ def make_separators(lines: Sequence[ContextLine]) -> dict[str, str]:
 
 
 def measure_separators(separators: Iterable[str]) -> int:
-    """Return the tokens of some results of `make_separators`."""
+    """Count the tokens in separators from `make_separators`."""
     return sum(GAP_TOKENS if separator == _GAP else HEADING_TOKENS for separator in separators)
 
 
 def _format_days(time: int, repeats: Repeats | None, zone: tzinfo | None) -> str:
-    """Return a line's date, and those of its repeats. If they are many, or share a day, return their count instead."""
+    """Format the dates of a line and its repeats. Use a count if there are many, or several on one day."""
     own_day = _format_day(time, zone)
     if repeats is None:
         return own_day

@@ -1,4 +1,4 @@
-"""Shorten a long text by its structure: keep its headings and the heads of its list items, and then its best parts."""
+"""Shorten a long text to an outline of its headings and list items, plus its most relevant parts."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from mnemolog.recall.language.passages import find_passage
 from mnemolog.recall.weights import WEIGHTS
 
 _CODE = re.compile(r"(?ms)^[ \t]*```.*?(?:^[ \t]*```[ \t]*$|\Z)")
-"""A fenced block of Markdown, which may lack its end."""
+"""A fenced Markdown code block, possibly unclosed."""
 _PART_START = re.compile(r"\n(?=#|\d{1,9}[.)] |[-*•] )|(?<=\n)\n(?=\S)")
 """The break before a heading, an outer list item or a paragraph."""
 _HEADING = re.compile(r"#+ (.{1,90}?)(?::?$|(?<=.{70}) )")
-"""The head is "Day one" in "## Day one:". Here and below, a long head ends at a space after 70 characters."""
+"""Captures "Day one" from "## Day one:". Here and below, long heads are cut at a space after 70 characters."""
 _ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
-"""The head is "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
+"""Captures "2. Ribeira" from "2. Ribeira: the old quarter by the river"."""
 _BULLETS = ("- ", "* ", "• ")
 _CUT = "…"
 _FENCE = "```"
 _READ_CHARACTERS = 100_000
 _LINE_BYTES = 6
-"""What the beginning of a line costs in a block, as bytes of text."""
+"""The overhead of each line, in equivalent bytes of text."""
 _LEAST_BYTES = 120
-"""With less room, the best part gets no passage and keeps only its head."""
+"""With less room than this, only the head of the best part is shown."""
 _BEST_PART_SHARE = 7 / 8
-"""The most that is reserved for the best part, so that some heads still fit."""
+"""The maximum share reserved for the best part, so that some heads still fit."""
 
 
 def make_outline(text: str, query: str, most_bytes: int) -> str:
-    """Return the heads of a text, and in full the parts that fit the query best. Cuts are marked.
+    """Return an outline of a text, with the parts that best match the query in full. Cuts are marked.
 
-    The heads get up to half of the bytes. They get less if the best part needs more, as a block of code may.
+    Headings use up to half of the bytes, or less if the best part needs more, as code blocks often do.
     """
     parts = _split_parts(text[:_READ_CHARACTERS])
     best, *others = _rank_parts(parts, query)
@@ -42,7 +42,7 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
     shown = _choose_heads(parts, most_bytes - reserved)
     room = most_bytes - sum(map(_measure, shown))
 
-    # `shown` has an entry for each part: its head, or "". Best first, a part replaces its entry if it fits.
+    # `shown` starts with each part's head, or "". Expand the parts that fit, best first.
     for place in (best, *others):
         room += _measure(shown[place])
         if _measure(parts[place]) <= room:
@@ -57,7 +57,7 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
 
 
 def _split_parts(text: str) -> list[str]:
-    """Return the blocks of code, the headings, the outer list items and the paragraphs of a text."""
+    """Split a text into code blocks, headings, top-level list items and paragraphs."""
     parts = []
     for prose, code in zip(_CODE.split(text), [*_CODE.findall(text), ""], strict=True):
         parts += [*_PART_START.split(prose), code]
@@ -65,7 +65,7 @@ def _split_parts(text: str) -> list[str]:
 
 
 def _rank_parts(parts: Sequence[str], query: str) -> list[int]:
-    """Return the positions of the parts, best first. A part also has the words of its heading, and code gains."""
+    """Return the part indexes, best first. Each part is scored with its heading, and code gets a bonus."""
     titled = []
     heading = ""
     for part in parts:
@@ -80,7 +80,7 @@ def _rank_parts(parts: Sequence[str], query: str) -> list[int]:
 
 
 def _choose_heads(parts: Sequence[str], room: int) -> list[str]:
-    """Return each part's head, or "" if it has none or there is no room. Bullets come after headings and numbers."""
+    """Return each part's head, or "" if it has none or does not fit. Bullets have the lowest priority."""
     heads = [""] * len(parts)
     for place in sorted(range(len(parts)), key=lambda place: parts[place].startswith(_BULLETS)):
         head = _shorten_to_head(parts[place])
@@ -93,7 +93,7 @@ def _choose_heads(parts: Sequence[str], room: int) -> list[str]:
 def _shorten_to_head(part: str) -> str:
     """Return a heading, or a list item up to its first colon or dash; "" for any other part."""
     first_line = part[:200].partition("\n")[0].rstrip()
-    is_bold = first_line.startswith("**")  # Models write such lines as headings.
+    is_bold = first_line.startswith("**")  # Models often use bold lines as headings.
     plain_line = "# " * is_bold + first_line.replace("**", "")
     match = _HEADING.match(plain_line) or _ITEM_HEAD.match(plain_line)
     if not match:
@@ -103,7 +103,7 @@ def _shorten_to_head(part: str) -> str:
 
 
 def _cut_part(part: str, query: str, most_bytes: int) -> str:
-    """Return the passage of prose that fits the query, or such lines of code in a closed fence."""
+    """Return the passage that best matches the query. Code is cut by lines and keeps its fence."""
     if not _CODE.match(part):
         return find_passage(part, query, most_bytes)
 
@@ -112,15 +112,15 @@ def _cut_part(part: str, query: str, most_bytes: int) -> str:
         lines.pop()
     frame_bytes = _measure(f"{fence}\n{_CUT}\n{_CUT}\n{_FENCE}")
     start, end = _choose_lines(lines, query, most_bytes - frame_bytes)
-    if start == end:  # No line of minified code fits.
+    if start == end:  # Minified code may have no line short enough.
         return find_passage(part, query, most_bytes)
     return "\n".join([fence, *[_CUT] * (start > 0), *lines[start:end], *[_CUT] * (end < len(lines)), _FENCE])
 
 
 def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int]:
-    """Return the start and the end of the run of lines that fits the query best, or else of the first run.
+    """Return the range of lines that best matches the query, or the first lines if nothing matches.
 
-    Code begins with imports or a page's head, so its first lines are seldom those that were asked for.
+    The first lines of code are usually imports or headers, which are rarely what the user wants.
     """
     if not lines or room <= 0:
         return 0, 0
@@ -137,7 +137,7 @@ def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int
     ends = np.searchsorted(sizes, sizes[starts] + room, side="right") - 1
     best = int(np.argmax(gains[ends] - gains[starts]))
     start, end = int(starts[best]), int(ends[best])
-    if end == len(lines):  # The lines before the match get the room that is left.
+    if end == len(lines):  # Use the remaining room for lines before the match.
         start = int(np.searchsorted(sizes, sizes[end] - room))
     return start, end
 

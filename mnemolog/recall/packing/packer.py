@@ -1,7 +1,7 @@
-"""Add units to a block while they fit. Equal texts take one line, and a long text is cut to its best passage.
+"""Add units to a block while they fit, removing duplicates and cutting long texts to their best passage.
 
-The *block* is the text of a context. A *unit* is one line, or a question with its short replies; only its first line is
-ever cut. `given` is the list of a context's ids that an answer stores, which has at most `GIVEN_LIMIT` items.
+The *block* is the text of a context. A *unit* is one line, or a question with its short replies, and only its first
+line can be cut. `given` is the list of context ids stored with an answer, limited to `GIVEN_LIMIT` items.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tok
 
 _INCOMPLETE = " (incomplete: the rest did not fit)"
 _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
-"""A text up to the first size is never cut. With room for less than the second, no passage is made."""
+"""The largest text that is never cut, and the smallest passage worth including."""
 DATE_TOKENS = 11
-"""The fewest tokens that a line needs besides its text."""
+"""The minimum token overhead of a line."""
 TOKEN_BYTES = 4
 """The bytes of a typical token, for rough estimates."""
 _MOST_TOKEN_CHARACTERS = 5
@@ -30,7 +30,7 @@ _MOST_TOKEN_CHARACTERS = 5
 
 
 class Packer:
-    """Packs units greedily, and keeps the chosen units in the order of their choice."""
+    """Packs units greedily, and keeps them in the order they were chosen."""
 
     def __init__(
         self,
@@ -42,10 +42,10 @@ class Packer:
         most_items: int,
         known_texts: Mapping[str, str | None],
     ) -> None:
-        """A line has at most `longest` tokens. No text is cut to fit fewer than `least_cut` tokens.
+        """Limit lines to `longest` tokens, and never cut a text to fewer than `least_cut` tokens.
 
-        `lead_ins` comes from `place_copies`: by the id of a repeated exchange, the line after which it is shown again.
-        `most_items` limits the ids in `given`. `known_texts` has the passages that the model has already, by id.
+        `lead_ins` comes from `place_copies`, and maps each repeated exchange to the line it should follow. `most_items`
+        limits the ids in `given`. `known_texts` contains the passages that the model already has, by id.
         """
         self._zone = zone
         self._longest = longest
@@ -57,18 +57,17 @@ class Packer:
         self.units: list[Unit] = []
         self.tokens = 0
         self._measured: dict[tuple[str, str, int], int] = {}
-        """The cache of `measure`."""
         self.taken: set[str] = set()
         """The ids of the packed lines."""
         self._given: set[str] = set()
-        """The same ids, and those of the lines' corrections."""
+        """The ids of the packed lines and their corrections."""
         self._texts: set[Hashable] = set()
         """The deduplication keys of the packed units, both before and after cutting."""
         self._numbers: dict[Hashable, set[int]] = {}
-        """By chat, the numbers of the packed messages. They tell whether a new one needs a separator."""
+        """The packed message numbers in each chat, used to decide whether a separator is needed."""
 
     def fill(self, units: Sequence[Unit], end: int, most_given: int = GIVEN_LIMIT, *, uncut: bool = False) -> None:
-        """Add the units that fit, until the block has `end` tokens, or `most_given` ids for `given`."""
+        """Add units until the block reaches `end` tokens or `most_given` ids."""
         for unit in units:
             if end - self.tokens < DATE_TOKENS:
                 return
@@ -80,8 +79,8 @@ class Packer:
                 self._add_if_new(unit, room, uncut=uncut)
 
     def _add_if_new(self, unit: Unit, room: int, *, uncut: bool) -> None:
-        """Add a unit or its passage, unless it does not fit, or the block or the model has that text already."""
-        # After its lead-in, a copy neither gives way to an equal exchange nor displaces the newest.
+        """Add a unit or a passage from it, unless it does not fit or is already known."""
+        # A copy that follows its lead-in is deduplicated separately from other identical exchanges.
         first = unit[0]
         copy_id = first.id if self._lead_ins.get(first.id) in self.taken else None
         text_key = (copy_id, identify_text(unit))
@@ -103,28 +102,28 @@ class Packer:
         self._numbers.setdefault(first.chat, set()).update(line.number for line in unit)
 
     def has_room(self, unit: Unit, most_tokens: int) -> bool:
-        """Tell whether a unit fits uncut."""
+        """Return whether a unit fits uncut."""
         return self.tokens + self._measure_separator(unit) + self.measure(unit) <= most_tokens
 
     def has_all(self, ids: Sequence[str]) -> bool:
-        """Tell whether all of these lines are in the block."""
+        """Return whether all of these lines are in the block."""
         return self._given.issuperset(ids)
 
     def measure(self, unit: Unit) -> int:
-        """Return the tokens of a unit's lines."""
+        """Count the tokens in a unit's lines."""
         if (key := (unit[0].id, unit[0].text, len(unit))) not in self._measured:
             self._measured[key] = sum(estimate_recurring(line.render(self._zone)) for line in unit)
         return self._measured[key]
 
     def estimate(self, unit: Unit) -> int:
-        """Return about how many tokens a unit would add, without the cost of counting them."""
+        """Cheaply estimate how many tokens a unit would add."""
         if unit[0].id in self.taken:
             return 0
         tokens = sum(DATE_TOKENS + len(line.text.encode()) // TOKEN_BYTES for line in unit)
         return tokens if unit[0].whole else min(tokens, self._longest)
 
     def _is_known(self, line: ContextLine) -> bool:
-        """Tell whether the model already has every part of a line's passage."""
+        """Return whether the model already has every part of a line's passage."""
         known_text = self._known_texts.get(line.id)
         return known_text is not None and all(part.strip() in known_text for part in line.text.split("…"))
 
@@ -137,7 +136,7 @@ class Packer:
         return GAP_TOKENS if numbers.isdisjoint((unit[0].number - 1, unit[-1].number + 1)) else 0
 
     def _fit(self, unit: Unit, room: int, *, uncut: bool) -> Unit | None:
-        """Fit a unit into `room` tokens, or return None. Short texts are not cut, as half may say the opposite.
+        """Fit a unit into `room` tokens, or return None. Short texts are never cut, as that could change their meaning.
 
         With `uncut`, no text is cut.
         """
@@ -161,7 +160,7 @@ class Packer:
         overhead_tokens = self.measure((line._replace(text=frame), *replies))
         text_tokens = room - overhead_tokens
 
-        # Passages are cut by bytes, but the limit is in tokens. So guess the rate, cut, measure, and cut again.
+        # Passages are cut by bytes but limited by tokens, so estimate the ratio and repeat until the result fits.
         sample = line.text[: room * TOKEN_BYTES]
         most_bytes = _convert_to_bytes(text_tokens, len(sample.encode()), estimate_tokens(sample) or 1)
         passage = line.text.removeprefix(line.headings)
@@ -188,16 +187,16 @@ def _list_given(unit: Unit) -> set[str]:
 
 
 def _convert_to_bytes(tokens: int, sample_bytes: int, sample_tokens: int) -> int:
-    """Return the bytes that so many tokens hold at a sample's rate, less a tenth, so that one cut is mostly enough."""
+    """Convert tokens to bytes at a sample's ratio, with a 10% margin so that one cut is usually enough."""
     return tokens * sample_bytes // sample_tokens * 9 // 10
 
 
 def _complete_passage(passage: str, line: ContextLine, *, has_replies: bool) -> str:
-    """Add to a passage what it must not be read without: its headings, or the question that the next line answers."""
+    """Add the context that a passage needs: its headings, or the question that the next line answers."""
     if line.speaker == SHARED_LABEL:
         return line.headings + passage + _INCOMPLETE
     if line.whole:
         question = add_last_question("", line.text) if has_replies else ""
         return passage if question.strip("… ") in passage else f"{passage}\n{question}"
-    # The next line must not appear to answer an earlier question of this text, or to answer nothing.
+    # Keep the last question, so that it is clear what the next line is answering.
     return add_last_question(passage, line.text) if has_replies or has_question(passage) else passage

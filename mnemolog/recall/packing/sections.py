@@ -1,9 +1,9 @@
-"""The order in which lines take their room. `SECTIONS`, at the end, is the specification.
+"""Define the order in which lines are packed. See `SECTIONS` at the end of this module.
 
-A section may use what the earlier ones have left. The order of the lines in the text is another matter: by time.
+Each section can use the space left by earlier ones. The packed lines are later sorted by time.
 
-A *unit* is one line, or a question with its short replies. An *end* is the size of the whole block, in tokens, at which
-a section stops. `given` is the list of a context's ids that an answer stores, up to `GIVEN_LIMIT`.
+A *unit* is one line, or a question with its short replies. An *end* is the total block size, in tokens, at which a
+section stops. `given` is the list of context ids stored with an answer, limited to `GIVEN_LIMIT`.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from mnemolog.recall.ranking.breadth import LEADERS
 from mnemolog.recall.weights import WEIGHTS
 
 _CUT_SHARED_SHARE = 0.25
-"""A shared memory is cut to fit only within this share of the budget, counted from the end of the pins."""
+"""Shared memories are only cut to fit this share of the budget, not counting pins."""
 _LEAST_SHARED_END, _MOST_SHARED_END = 0.5, 0.75
 """The share of the budget that pins and whole shared memories may fill together."""
 _WHOLE_SHARE, _RIVALLED_SHARE = 0.9, 0.65
-"""The share of the remaining room that whole answers may take, and the least that the first of two gets."""
+"""The maximum share of the remaining room for whole answers, and the minimum for the first of two."""
 
 
 class Offer(NamedTuple):
-    """The units that compete for a block, each kind best first. `room` is the `budget` without the block's frame."""
+    """The candidate units for a block, each list best first. `room` is `budget` minus the block's fixed text."""
 
     budget: int
     room: int
@@ -37,18 +37,18 @@ class Offer(NamedTuple):
     matches: Sequence[Unit]
     """The messages that match the query. The next three kinds need not match."""
     statements: Sequence[Unit]
-    """What the user has said about themselves."""
+    """The user's statements about themselves."""
     ending: Sequence[Unit]
     """The last messages of the previous chat."""
     recent: Sequence[Unit]
     may_resume: bool
-    """Whether the turn is so short that it may continue that chat."""
+    """Whether the turn is short enough to be a continuation of the previous chat."""
     memory_items: int
-    """How many places in `given` pins and memories may take before the messages have had theirs."""
+    """How many `given` entries pins and memories may use before messages are packed."""
 
 
 def _pack_shared(packer: Packer, offer: Offer) -> None:
-    """Add each shared memory whole, or else cut. Beyond half of the budget, leave the room that matches need."""
+    """Add shared memories, cutting them if needed. They only exceed half the budget if matches still fit."""
     if not offer.shared:
         return
     budget, room = offer.budget, offer.room
@@ -63,11 +63,11 @@ def _pack_shared(packer: Packer, offer: Offer) -> None:
         packer.fill([unit], whole_end, uncut=True)
         packer.fill([unit], cut_end)
         if unit[0].id not in packer.taken and packer.has_room(unit, leftover_end):
-            return  # It will come with the leftovers, unless a weaker one takes that room now.
+            return  # Add it with the leftovers, and keep weaker memories from taking its space.
 
 
 def _pack_whole_answers(packer: Packer, offer: Offer) -> None:
-    """Add the answers that are wanted whole, best first. Each leaves some room for the next, if that needs it."""
+    """Add the answers to show in full, best first, leaving some room for the next one."""
     answers = sorted((unit for unit in offer.matches if unit[0].whole), key=lambda unit: -unit[0].score)
     for unit, runner_up in zip_longest(answers, answers[1:]):
         left = offer.room - packer.tokens
@@ -77,7 +77,7 @@ def _pack_whole_answers(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_memories(packer: Packer, offer: Offer) -> None:
-    """Give memories half of the room. If no message competes with them, they are all leftovers."""
+    """Give memories half of the remaining room. If there are no messages, `_pack_leftovers` adds them instead."""
     if offer.matches or offer.statements or offer.may_resume:
         packer.fill(offer.memories, (packer.tokens + offer.room) // 2, offer.memory_items)
 
@@ -91,7 +91,7 @@ def _pack_ending(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_matches(packer: Packer, offer: Offer) -> None:
-    """Add the matching messages. All but the best leave a reserve for the statements."""
+    """Add the matching messages. After the best one, keep some room in reserve for statements."""
     statement_count = sum(map(len, offer.statements))
     reserve = int(offer.budget * WEIGHTS.statement_reserve) if statement_count else 0
     packer.fill(offer.matches[:1], offer.room)
@@ -99,7 +99,7 @@ def _pack_matches(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_statements(packer: Packer, offer: Offer) -> None:
-    """Add the statements. Only a short one displaces a match, and one that matches comes as it would have anyway."""
+    """Add the statements. Only short ones may displace a match, and those that also match are added as matches."""
     matches = _index_units(offer.matches)
     is_crowded = packer.tokens + sum(map(packer.estimate, offer.matches)) > offer.room
     for unit in offer.statements:
@@ -110,8 +110,8 @@ def _pack_statements(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_leftovers(packer: Packer, offer: Offer) -> None:
-    """Give the room that is left to what did not fit its share."""
-    if offer.statements:  # Otherwise the matches have had all of the room.
+    """Fill the remaining room with units that did not fit their section's share."""
+    if offer.statements:  # Without statements, the matches already had all of the room.
         packer.fill(offer.matches, offer.room)
     packer.fill(offer.memories, offer.room)
     packer.fill(offer.shared, offer.room, uncut=True)
@@ -123,9 +123,9 @@ def _pack_recent(packer: Packer, offer: Offer) -> None:
 
 
 def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches: Mapping[str, Unit]) -> None:
-    """Add the recent lines that the block lacks. They leave half of `given` for the turn's look-ups.
+    """Add recent lines that are not packed yet, leaving half of `given` for the turn's lookups.
 
-    A line that is among the `matches` is added as that match, with the passage that fits the query.
+    Lines that are also in `matches` use the passage that matches the query.
     """
     for unit in units:
         packer.fill([matches[line.id] for line in unit if line.id in matches], end)
@@ -135,7 +135,7 @@ def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches:
         if packer.has_room(lacking, end):
             packer.fill([lacking], end, GIVEN_LIMIT // 2, uncut=True)
         elif lacking[-1].speaker == "user":
-            return  # This message may correct an older one, which must not come without it.
+            return  # Stop, because this message may correct an older one.
 
 
 def _index_units(units: Sequence[Unit]) -> dict[str, Unit]:
@@ -143,13 +143,13 @@ def _index_units(units: Sequence[Unit]) -> dict[str, Unit]:
 
 
 SECTIONS: Sequence[Callable[[Packer, Offer], None]] = (
-    # After pins and wishes. Each section ends at:
-    _pack_shared,  # half of the budget, or three quarters if the user's matches need no more
+    # These follow pins and wishes. The comments give each section's limit.
+    _pack_shared,  # half of the budget, or three quarters if the user's matches still fit
     _pack_whole_answers,  # nine tenths of what is left
     _pack_memories,  # half of what is left
-    _pack_ending,  # a fifth of the budget, behind the three best matches
+    _pack_ending,  # a fifth of the budget, after the three best matches
     _pack_matches,  # all but an eighth of the budget
-    _pack_statements,  # the budget, as do the following
+    _pack_statements,  # the whole budget, from here on
     _pack_leftovers,
     _pack_recent,
 )

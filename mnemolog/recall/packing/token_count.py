@@ -1,10 +1,10 @@
-"""Estimate an upper bound for the tokens of a text, without a tokenizer.
+"""Estimate an upper bound on a text's token count, without using a tokenizer.
 
 ASCII text is cut into *pieces* of about a token each. Codes and other scripts are counted at a rate per character.
 
-The lengths and rates are empirical: they were chosen against OpenAI's `cl100k_base` and `o200k_base`, which count 80 to
-95 % of the estimate for English chat. Lowering the estimate lets contexts exceed their budgets.
-It holds for a block of lines; a single line of rare words can have more.
+The lengths and rates were tuned against OpenAI's `cl100k_base` and `o200k_base`, which count 80 to 95% of the estimate
+for English chat. Lowering the estimate would let contexts exceed their budgets. The bound holds for a block of lines,
+but a single line of rare words can exceed it.
 """
 
 from __future__ import annotations
@@ -14,26 +14,26 @@ import re
 
 _ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
 _ENGLISH_CHARACTERS = 60
-"""A text counts as English if it has one of the words above per this many characters. Other text has more tokens."""
+"""English text has at least one of these words per this many characters. Other languages need more tokens."""
 
 _CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
 """Keys, hashes and Base64: six or more characters with a digit before a letter ("9f86d081"), or 20 letters."""
 
 _OTHER_PIECES = r"| ?[A-Z]{1,2}|[0-9]{1,3}| ?[!-/:-@\[-`{-~]| (?![^\x00-\x7f])|[\x00-\x1f]"
-"""The last alternatives of both patterns below.
+"""The alternatives shared by the two patterns below.
 
 In order: one or two capitals, up to three digits, a punctuation mark, a space unless non-ASCII text follows, and a
 control character such as a line break.
 """
 _ENGLISH_PIECES = re.compile(rf"'(?:[stdm]|ll|re|ve)\b| ?[A-Z][a-z]{{1,5}}| [a-z]{{1,8}}|[a-z]{{1,4}}{_OTHER_PIECES}")
-"""A contraction, or up to 6 letters from a capital, 8 after a space, or else 4: `We|'ll| reconsid|er| Portug|al`."""
+"""Matches a contraction, or up to 6 letters from a capital, 8 after a space, or 4: `We|'ll| reconsid|er`."""
 _FOREIGN_PIECES = re.compile(rf" ?[A-Za-z][a-z]{{1,2}}| ?[a-z]{_OTHER_PIECES}")
 """Up to three letters, as tokenizers know fewer words of other languages: `Gut|en| Tag`."""
 _CONSONANTS = re.compile("[bcdfgjklmnpqvwxz]{3}|[jqvz][b-df-hj-np-tv-xz]|[b-df-hk-mp-tv-xz][jqxz]")
 """Runs such as "pkg", "zw" and "dj". They are rare in words that a tokenizer knows, so each adds a token."""
 
 _CODE_RATE = 0.8
-"""Tokens for each character of a match of `_CODES`."""
+"""Tokens per character for text that matches `_CODES`."""
 _SCRIPT_RATES = [
     (re.compile(f"[{characters}]+"), rate)
     for characters, rate in (
@@ -45,16 +45,16 @@ _SCRIPT_RATES = [
         ("\u4e00-\u9fff\uac00-\ud7af", 1.7),  # Chinese, Korean
     )
 ]
-"""Tokens for each character. Any other character counts as its bytes, which no tokenizer exceeds."""
+"""Tokens per character for each script. Other characters count as one token per byte, which is the maximum."""
 _ASCII = re.compile("[\x00-\x7f]+")
 
 _MOST_CACHED_TEXTS = 4_096
 _estimates: dict[int, int] = {}
-"""By the hash of a text, so that no erased text stays in memory."""
+"""Keyed by hash, so that erased text does not stay in memory."""
 
 
 def estimate_recurring(text: str) -> int:
-    """Return `estimate_tokens` through a cache. Most lines of a context were in an earlier one, too."""
+    """A cached `estimate_tokens`. Most lines in a context also appeared in an earlier one."""
     key = hash(text)
     if (tokens := _estimates.get(key)) is None:
         if len(_estimates) >= _MOST_CACHED_TEXTS:

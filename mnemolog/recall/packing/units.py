@@ -1,9 +1,10 @@
 """Group messages into units, which are packed together or not at all.
 
-A question and its short replies are one unit. Equal units take one place, but "Any allergy? Yes." may be
-about another guest in each chat. So a copy is repeated after its *lead-in*, a line of its own chat that precedes it.
+A question and its short replies form one unit, called an *exchange*. Identical units are normally shown once, but "Any
+allergy? Yes." may refer to a different guest in each chat. A duplicate is therefore repeated after its *lead-in*, an
+earlier line from its own chat.
 
-Such a unit is called an *exchange*. All lists of lines and units are best first, unless a function says otherwise.
+Lists of lines and units are sorted best first, unless stated otherwise.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 def join_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
-    """Return the messages as units. An exchange takes the place of its best message."""
-    # Only a chat with several lines, of which one is short, can have an exchange.
+    """Group messages into units. An exchange is ranked by its best message."""
+    # An exchange needs several lines from one chat, including a short one.
     counts = Counter(line.chat for line in messages)
     chats = {line.chat for line in messages if len(line.text) <= WEIGHTS.short_reply_bytes and counts[line.chat] > 1}
     if not chats:
@@ -35,7 +36,7 @@ def join_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
 
 
 def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
-    """Put messages in the order of their chats, and begin a unit at each one that is no short reply."""
+    """Sort messages in chat order, and start a new unit at each one that is not a short reply."""
     numbers: dict[str | None, int] = {line.id: line.number for line in messages}
 
     def order_in_chat(line: ContextLine) -> tuple[str, int, bool, int]:
@@ -43,7 +44,7 @@ def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
         return str(line.chat), numbers.get(line.question, line.number), line.is_step, line.number
 
     lines = sorted(messages, key=order_in_chat)
-    # Each line with the one above it. The first is paired with itself, and no line follows itself.
+    # Pair each line with the previous one. The first is paired with itself, so it is never a reply.
     pairs = list(pairwise([lines[0], *lines]))
     is_reply = flag_replies(
         follows=np.array([line.follows(above) and not line.is_step for above, line in pairs]),
@@ -57,12 +58,12 @@ def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
 
 
 def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
-    """Move each older copy of an exchange behind its lead-in, the best unit before it in its chat.
+    """Move each older duplicate of an exchange after its lead-in, the best earlier unit in its chat.
 
     Return the units, and a map from each copy's first id to its lead-in's first id.
     """
     exchanges = sorted((unit for unit in units if len(unit) > 1), key=order_by_time)
-    # Of equal exchanges, the newest overwrites the others.
+    # Among identical exchanges, the newest overwrites the others.
     newest_ids = {identify_text(unit): unit[0].id for unit in exchanges}.values()
     copies = {unit[0].id: unit for unit in exchanges if unit[0].id not in newest_ids}
     if not copies:
@@ -77,10 +78,10 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
 
 
 def _find_lead_ins(units: Sequence[Unit], copies: Collection[Unit]) -> dict[str, str]:
-    """Return the id of each copy's lead-in, by the copy's id. A copy that no unit precedes in its chat has none."""
+    """Map each copy's id to the id of its lead-in, if it has one."""
     questions = [unit[0] for unit in copies]
     lead_ins = {}
-    for first, *_ in reversed(units):  # The best unit comes last, and so replaces the others.
+    for first, *_ in reversed(units):  # Visit the best unit last, so that it wins.
         for question in questions:
             if question.chat == first.chat and question.number > first.number:
                 lead_ins[question.id] = first.id

@@ -1,1 +1,1 @@
-"""Work out what a query asks for. `plan` turns that, and the question's flags, into a `Plan`."""
+"""Work out what a query asks for, and combine that with the question's flags into a `Plan`."""

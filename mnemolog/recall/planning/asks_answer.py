@@ -12,8 +12,8 @@ _SENTENCE_END = re.compile(r"(?<=[.!?]) +")
 
 
 def find_answer_subject(text: str) -> str | None:
-    """Return the subject of a turn that asks for an earlier answer, or "" if it names none. Other turns get None."""
-    if len(text) > _QUESTION_CHARACTERS or "\n" in text.strip():  # Such a turn brings its own text to work on.
+    """Return the subject of a request for an earlier answer ("" if unspecified), or None for any other turn."""
+    if len(text) > _QUESTION_CHARACTERS or "\n" in text.strip():  # Such turns include their own text to work on.
         return None
 
     words = split_words(text)

@@ -1,4 +1,4 @@
-"""Recognise a question that looks back and names no subject, such as "What do you know about me?"."""
+"""Recognise general questions about the past, such as "What do you know about me?"."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ _QUESTION_CHARACTERS = 200
 _ADDRESS = re.compile(r"^[A-Z][a-z]+, ")
 """The assistant's name, as in "Ella, who am I?"."""
 _VERB_WORDS = 2
-"""The most unknown words in the gap of "What have you … about me?"."""
+"""The maximum number of unknown words in "What have you … about me?"."""
 
 
 def asks_for_overview(text: str, *, about_talk: bool = True) -> bool:
-    """Tell whether a text asks about the user in general or, with `about_talk`, about all earlier talk."""
+    """Return whether a text asks about the user in general or, with `about_talk`, about past conversations."""
     if len(text) > _QUESTION_CHARACTERS:
         return False
     words = split_words(_ADDRESS.sub("", text))

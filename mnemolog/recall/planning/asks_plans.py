@@ -1,4 +1,4 @@
-"""Recognise a question for the plans of a day, such as "Am I free on Friday?"."""
+"""Recognise questions about a day's plans, such as "Am I free on Friday?"."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from mnemolog.recall.language.wording import (
 )
 
 _SPARE_WORDS = 4
-"""The most other words in a question about plans, numbers aside. "Any dentist appointments at 9?" has two."""
+"""The maximum number of topic words, excluding numbers. "Any dentist appointments at 9?" has two."""
 _QUESTION_CHARACTERS = 200
 _YEARS = range(100, 9_900)
 """Outside these years, date arithmetic could overflow."""
 
 
 def find_asked_days(query: str, today: date) -> set[date]:
-    """Return the days whose plans a query asks for. "What is the weather today?" asks for none."""
+    """Return the days whose plans a query asks about. For "What is the weather today?", there are none."""
     days: set[date] = set()
     sentences = split_sentences_keeping_dates(query) if today.year in _YEARS else []
     for sentence in (sentence for sentence in sentences if len(sentence) <= _QUESTION_CHARACTERS):
@@ -34,13 +34,13 @@ def find_asked_days(query: str, today: date) -> set[date]:
 
 
 def _choose_days(mentions: DayMentions, language: Language, today: date) -> set[date]:
-    """Return those days of a sentence whose plans it asks for, if it is read in this language."""
+    """Return the days whose plans a sentence asks about, when read in this language."""
     words = split_words(mentions.rest)
     if sum(not word[0].isdigit() for word in find_subject(words, language)) > _SPARE_WORDS:
         return set()
     vocabulary = load_vocabulary(language)
     rest = join_words(words, language)
-    if vocabulary.about_talk.search(rest):  # "What did we discuss yesterday?" asks for that day's talk alone.
+    if vocabulary.about_talk.search(rest):  # "What did we discuss yesterday?" is not about plans.
         return {day for day in mentions.days if day >= today} | mentions.dates
     if words and not vocabulary.about_plans.search(rest):
         return set()

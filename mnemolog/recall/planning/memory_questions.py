@@ -1,4 +1,4 @@
-"""Derive a context's searches among memories from its question."""
+"""Build the memory searches for a context from its question."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from mnemolog.recall.planning.topic import Topic
 
 _ALL_TIMES = Period(-(1 << 62), 1 << 62)
 _SHARED_HITS = 12
-"""More than a context takes, because some may be pinned or excluded, and a page's steps rank behind its paragraphs."""
+"""Fetch extra hits, because some may be pinned or excluded, and a page's steps rank below its paragraphs."""
 
 
 def ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
-    """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
+    """Build the search for a user's memories. There is no minimum similarity unless the caller sets one."""
     since = _ALL_TIMES.start if question.since is None else question.since
     until = _ALL_TIMES.end if question.until is None else question.until
     threshold = None if topic.selects else question.threshold or None
@@ -32,7 +32,7 @@ def ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:
 
 
 def ask_for_shared(question: MessageQuestion, topic: Topic) -> SearchQuestion:
-    """Return the search for shared memories. They must match, and one import must not delay everybody's turns."""
+    """Build the search for shared memories. It does not wait for indexing, so imports cannot delay everyone."""
     return replace(
         ask_for_memories(question, topic),
         threshold=question.threshold or None,

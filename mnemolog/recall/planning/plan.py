@@ -1,4 +1,4 @@
-"""Turn a question's flags and its topic into a plan. The later stages follow the plan, and read no flag."""
+"""Turn a question's flags and topic into a plan. Later stages use only the plan, not the flags."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ class Kind(Enum):
     """How the admitted messages are ordered (`ranking.kinds`)."""
 
     SEARCH = auto()
-    """For a list of results: by score, with the copies of a text at the end."""
+    """For search results: order by score, with duplicates last."""
     SUBJECT = auto()
-    """For a prompt: by score, with a place for the newest match."""
+    """For a prompt: order by score, but reserve a slot for the newest match."""
     PERIOD = auto()
-    """For a prompt about a period: spread over its chats."""
+    """For a prompt about a period: spread the results across its chats."""
     ANSWER = auto()
-    """For a prompt that asks for an earlier answer: each request with its answer, the best whole."""
+    """For a request for an earlier answer: pair requests with answers, and show the best in full."""
 
 
 class Gate(Enum):
@@ -31,13 +31,13 @@ class Gate(Enum):
 
     ALL = auto()
     THRESHOLD = auto()
-    """Those that reach the caller's similarity."""
+    """Messages that reach the caller's similarity threshold."""
     RELEVANT = auto()
-    """Those that have a reason, and the more of them the stronger the best one is."""
+    """Relevant messages. The stronger the best match, the more are admitted."""
     SPARING = auto()
-    """The few that stand out from the routine of a project."""
+    """Only the few messages that stand out from a project's routine work."""
     PERIOD_FIRST = auto()
-    """All, with those of the named period ahead."""
+    """All messages, with those from the requested period first."""
     PERIOD_ONLY = auto()
 
 
@@ -50,23 +50,23 @@ class Plan(NamedTuple):
     gate: Gate
     sources: Collection[SourceName]
     uses_chance: bool
-    """Whether a match is measured against unrelated texts. In a coding project, all is on one subject."""
+    """Whether to compare matches with unrelated texts. This is off for coding projects, which have one subject."""
     must_beat_chat: bool
     """Whether a match must be stronger than any in the running conversation, which the model still has."""
     drops_stray_secrets: bool
     forces_whole: bool
-    """Whether the best message is shown whole, however weak its match and whoever has said it."""
+    """Whether to show the best message in full, regardless of its score or speaker."""
     is_inherited: bool
-    """Whether this is the search for an earlier turn, of whose hits a follow-up gets only a few."""
+    """Whether this search is for an earlier turn, from which a follow-up inherits a few hits."""
 
     @property
     def judges_relevance(self) -> bool:
-        """Whether the search needs plain cosines and the model's calibration, besides an order."""
+        """Whether the search needs plain cosines and a calibration, rather than just an ordering."""
         return self.kind is not Kind.SEARCH or bool(self.topic.periods)
 
 
 def make_plan(question: MessageQuestion, table: MessageTable) -> Plan:
-    """Return the plan for a question. The table says what "last time" means."""
+    """Return the search plan for a question. The table is used to resolve phrases such as "last time"."""
     topic = read_topic(question, table)
     kind = _choose_kind(question, topic)
     has_default_rules = question.threshold is None and not question.sparing
@@ -110,7 +110,7 @@ def _choose_sources(question: MessageQuestion, topic: Topic) -> list[SourceName]
     sources: list[SourceName] = [] if question.is_greeting else ["matches"]
     if topic.plan_days:
         sources.append("plans")
-    if topic.selects:  # Lines from other times would pass for that period's talk.
+    if topic.selects:  # Messages from other times could be mistaken for that period's.
         return sources
 
     if question.statements and not topic.wants_answer:

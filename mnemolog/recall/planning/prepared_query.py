@@ -20,7 +20,7 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 class PreparedQuery(NamedTuple):
-    """A question, and how it relates to each message of a table. Without an encoding, only words are used."""
+    """A question with its per-message scores and masks. Without an encoding, only keywords are used."""
 
     plan: Plan
     encoding: Encoding | None
@@ -29,9 +29,9 @@ class PreparedQuery(NamedTuple):
     words: Scores
     """Each message's keyword score."""
     wanted: Mask
-    """The messages in the question's conversation and range of time, without those that the caller has anyway."""
+    """The messages in the requested conversation and time range that the caller does not already have."""
     in_period: Mask
-    """The messages of the periods that the query's text names."""
+    """The messages from the periods mentioned in the query."""
 
     @property
     def readable(self) -> float:
@@ -40,11 +40,11 @@ class PreparedQuery(NamedTuple):
 
     @property
     def chance(self) -> Chance:
-        """The cosines of unrelated texts, if the plan measures a match against them."""
+        """The baseline cosines for unrelated texts, if the plan uses them."""
         return self.encoding.chance if self.encoding and self.plan.uses_chance else UNKNOWN_CHANCE
 
     def list_vectors(self) -> list[Sequence[float]]:
-        """Return the weighted vector, for ranking. For a prompt or a period, the plain one follows, for relevance."""
+        """Return the weighted vector for ranking, followed by the plain vector if relevance must be judged."""
         if self.encoding is None or self.weighted is None:
             return []
         needs_plain = self.plan.judges_relevance and self.weighted.vector is not self.encoding.vector
@@ -52,7 +52,7 @@ class PreparedQuery(NamedTuple):
 
 
 def prepare_query(table: MessageTable, plan: Plan, encoding: Encoding | None) -> PreparedQuery:
-    """Score the words of a question, and flag the messages that it is about."""
+    """Compute a question's keyword scores, and flag the messages in its scope."""
     encoding = encoding if table.embedded.any() else None
     question, topic = plan.question, plan.topic
     return PreparedQuery(
@@ -66,12 +66,12 @@ def prepare_query(table: MessageTable, plan: Plan, encoding: Encoding | None) ->
 
 
 def _score_words(table: MessageTable, question: MessageQuestion, topic: Topic) -> Scores:
-    """Score the words. A date counts only in the texts that name it: "12 March" does not match "12 km"."""
+    """Compute keyword scores. A date only matches texts that mention it, so "12 March" does not match "12 km"."""
     words = table.texts.scores(topic.subject or question.text)
     if topic.subject or not topic.undated:
         return words
 
-    # Two of the date's terms, such as its day and its month, count as naming it.
+    # A text mentions the date if it contains two of its terms, such as the day and month.
     all_terms, other_terms = (terms([text], asked=True, whole=True) for text in (question.text, topic.undated))
     date_terms = np.setdiff1d(all_terms, other_terms)
     counts = table.texts.count_terms(date_terms)

@@ -1,4 +1,4 @@
-"""Prepare a query for one owner's texts: the words that are rare among them decide its meaning."""
+"""Weight a query's tokens by how rare their words are in the owner's texts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class WeightedQuery(NamedTuple):
 
 
 def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
-    """Average the query's token vectors by the rarity of their words. Without token vectors, keep its vector."""
+    """Average the query's token vectors, weighted by word rarity. Without token vectors, use the query's vector."""
     tokens = query.tokens
     if tokens is None:
         return WeightedQuery(query.vector)

@@ -1,8 +1,8 @@
-"""Tell how near a turn is to small talk, in whatever words. `wording` knows only the usual phrases.
+"""Measure how close a turn is to small talk. Unlike `wording`, this is not limited to known phrases.
 
-"I enjoyed our talk" matches every earlier farewell as well as a question matches its answer, and needs none of them.
-A turn is compared with two centres: the mean vectors of the English greetings and of the English thanks. They are
-stored for each built-in model, so that no process has to embed those phrases. `tools.small_talk_centres` makes them.
+"I enjoyed our talk" strongly matches every earlier farewell, but none of them is useful. A turn is compared with two
+centres: the mean vectors of English greetings and thanks. `tools.small_talk_centres` precomputes these for each
+built-in model.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
 
 
 def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
-    """Return the encoding of a turn with its level of small talk. Only a built-in model gives a level."""
+    """Add the small talk level to a turn's encoding. This only works with built-in models."""
     scale = find_traits(model).small_talk
-    # A request has no level, since "Who am I?" is as near to a greeting as many greetings are.
+    # Skip requests, because "Who am I?" is as close to the greetings as many real greetings are.
     if scale is None or is_request(text):
         return encoding
     centres = load_centres(shorten_model_name(model))

@@ -1,7 +1,7 @@
-"""Find the earlier turns that a turn may continue. Its place in the conversation decides, and not its wording.
+"""Find the earlier turns that a turn may continue, based on its position rather than its wording.
 
-"Evening is good" says nothing of the menu that is being planned. So a turn that is short, or that follows a question of
-the assistant, also gets a few of the hits of the original request, and of all turns since then taken together.
+"Evening is good" does not mention the menu being planned. A turn that is short or answers the assistant's question
+therefore inherits a few hits from the original request, and from all turns since then combined.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _TURN_CHARACTERS = 600
 
 
 class Turn(NamedTuple):
-    """What was said in one message."""
+    """The text and speaker of one message."""
 
     text: str
     by_assistant: bool
@@ -37,11 +37,11 @@ def _is_short(text: str) -> bool:
 
 
 def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
-    """Return the user's turns that the query may continue, oldest first. Small talk neither adds one nor ends it."""
+    """Return the user turns that the query may continue, oldest first. Small talk is skipped."""
     if turns and turns[-1] == Turn(query, by_assistant=False):  # The caller has stored the turn already.
         turns = turns[:-1]
 
-    # Walk backwards. `continues` says whether the user's turn that was seen last depends on the one before it.
+    # Walk backwards. `continues` tracks whether the last user turn visited depends on the one before it.
     thread: list[str] = []
     continues = _is_short(query)
     for text, by_assistant in reversed(turns):
@@ -56,16 +56,16 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
 
 
 def may_resume(turn: str) -> bool:
-    """Tell whether a turn is so short that it may continue the last chat, as "still broken" does."""
+    """Return whether a turn is short enough to be a continuation of the previous chat, such as "still broken"."""
     most_bytes = WEIGHTS.resuming_question_bytes if has_question(turn) else WEIGHTS.resuming_bytes
     return len(turn.encode()) <= most_bytes
 
 
 def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
-    """Return the few hits that a turn inherits from the search for an earlier turn. A question keeps its short reply.
+    """Choose the few hits that a turn inherits from an earlier turn's search. Questions keep their short replies.
 
-    The user's statements come first, and of those each conversation's best hit: the best hits overall are mostly
-    similar requests and their neighbours, while a follow-up needs the facts and preferences that still apply.
+    Prefer the user's statements, starting with the best from each conversation. The top hits overall are mostly similar
+    requests, but a follow-up needs the facts and preferences that still apply.
     """
     hits_by_chat = Counter[tuple[str, str]]()
     ranked = []
@@ -84,7 +84,7 @@ def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
 
 
 def _attach_replies(hits: Sequence[RankedMessage]) -> list[list[RankedMessage]]:
-    """Group each hit with the replies that the search has attached: they follow it in its chat, with the same score."""
+    """Group each hit with its attached replies, which follow it in the chat and share its score."""
     units: list[list[RankedMessage]] = []
     expected = None  # the score, agent, chat and number that a reply to the previous hit would have
     for hit in hits:

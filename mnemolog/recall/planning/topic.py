@@ -1,10 +1,10 @@
-"""What a query is about, apart from its words: the periods it names, the plans for a day, an answer, or the user.
+"""Detect what a query refers to: a period, a day's plans, an earlier answer, or the user.
 
-A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
-the period is only a hint, since people tell of things later.
+A question about the conversation itself, such as "What did we discuss yesterday?", selects its period. Otherwise the
+period is only a hint, because people often describe events later.
 
-To *select* a period is to recall its messages whatever their words. A *sitting* is a stretch of a conversation without
-a long pause. A *sparing* question is for a model that keeps its earlier contexts. Timestamps are in µs.
+*Selecting* a period recalls its messages regardless of their content. A *sitting* is part of a conversation without a
+long pause. A *sparing* question is for a model that keeps its earlier contexts. Timestamps are in µs.
 """
 
 from __future__ import annotations
@@ -33,31 +33,31 @@ _READ_CHARACTERS = 1_000
 _SEARCHED_YEARS = 30
 """How many years before the newest message to search for a date without a year."""
 _SPARE_WORDS = 2
-"""The most unknown words with which a question about the conversation itself still selects its period."""
+"""A question about the conversation still selects its period if it has at most this many unknown words."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Topic(NamedTuple):
-    """The periods that a query names, and whether they select what is recalled."""
+    """The periods mentioned in a query, and whether they determine which messages are recalled."""
 
     periods: Sequence[Period] = ()
     selects: bool = False
     days: Sequence[DayName] = ()
-    """The named dates. A text that names one of them may have been said at any time."""
+    """The dates in the query. Texts that mention them may have been written at any time."""
     plan_days: Collection[date] = ()
     """The days whose plans the query asks for."""
     is_overview: bool = False
-    """Whether the query looks back and names neither a subject nor a time."""
+    """Whether the query is about the past in general, without a subject or time."""
     wants_answer: bool = False
     """Whether the query asks for an earlier answer."""
     subject: str = ""
-    """The words to search for in place of the query's, if there are any."""
+    """If set, the words to search for instead of the query."""
     undated: str = ""
-    """The query without its `days`, if these do not select."""
+    """The query with its `days` removed, if they are only a hint."""
 
 
 class _Wording(NamedTuple):
-    """The words of a query, apart from the times that it names."""
+    """The words of a query, excluding its time expressions."""
 
     words: Words
     language: Language
@@ -68,7 +68,7 @@ class _Wording(NamedTuple):
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     """Return a question's topic.
 
-    A caller's threshold asks for similar texts only, so it disables plans, overviews and the pattern for answers.
+    A similarity threshold disables plans, overviews and the detection of requests for earlier answers.
     """
     if question.is_greeting:
         return Topic()
@@ -78,7 +78,7 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     if question.whole == "always":
         return topic._replace(wants_answer=True)
 
-    # Later in a sparing conversation, "What did we decide?" means that conversation, which its model still has.
+    # Later in a sparing conversation, "What did we decide?" refers to history that the model already has.
     may_be_overview = question.for_prompt and question.threshold is None and not topic.periods
     if may_be_overview and asks_for_overview(text, about_talk=question.sparing != "later"):
         return Topic(is_overview=True)
@@ -90,7 +90,7 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
 
 
 def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTable) -> Topic:
-    """Add that a question asks for an earlier answer. Without a subject or a time, it means the last sitting."""
+    """Update the topic if the question asks for an earlier answer. The default period is the last sitting."""
     subject = find_answer_subject(question.text) if table.by_assistant.any() else None
     if subject is None:
         return topic
@@ -111,7 +111,7 @@ def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTa
 
 
 def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> Topic:
-    """Return the periods that a question names, and whether they select the messages or only favour them."""
+    """Return the periods mentioned in a question, and whether they select messages or only boost them."""
     words = split_words(text)
     languages = detect_languages(words)
     now = question.now or _EPOCH
@@ -125,32 +125,32 @@ def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> 
         periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
         periods = _extend_periods(periods, wording, from_datetime(now))
         is_surely_past = mentions.is_past and all(period.start <= from_datetime(now) for period in periods)
-        # A day on which nothing was said may be the subject: the user told of it before, or later.
+        # If nothing was said on that day, the user may have mentioned it at another time.
         if (wording.is_about_talk and is_surely_past) or flag_periods(table.time, periods).any():
             days = _name_days(periods, languages, now.tzinfo) if mentions.names_days else []
             return Topic(periods, selects=True, days=days)
 
     # The periods are only a hint, so a date without a year counts in every year.
     periods = [*last_time, *(period for choice in mentions.choices for period in choice)]
-    if not mentions.names_days or text != question.text:  # The rest of a shortened query would lack its middle.
+    if not mentions.names_days or text != question.text:  # `rest` is unusable if the query was shortened.
         return Topic(periods)
     days = _name_days([choice[0] for choice in mentions.choices], languages, now.tzinfo)
     return Topic(periods, days=days, undated=mentions.rest)
 
 
 def _read_wording(words: Words, rest: Words, languages: Sequence[Language]) -> _Wording:
-    """Read `rest`, the words of a query without its times, in the language that leaves the fewest unknown."""
+    """Analyse `rest`, the query without its times, in the language that recognises the most words."""
     language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
     return _Wording(rest, language, load_vocabulary(language).talking.occur_in(words))
 
 
 def _looks_back(wording: _Wording, mentions: TimeMentions) -> bool:
-    """Tell whether a query is about the past. "Today" and "Friday" need a word such as "did" for that."""
+    """Return whether a query is about the past. "Today" and "Friday" also need a word such as "did"."""
     return mentions.is_past or not wording.words or load_vocabulary(wording.language).past.occur_in(wording.words)
 
 
 def _names_subject(wording: _Wording, speakers: Iterable[str]) -> bool:
-    """Tell whether a query has a subject besides its times."""
+    """Return whether a query has a subject besides its times."""
     vocabulary = load_vocabulary(wording.language)
     runs = [run for part in vocabulary.since.split(wording.words) for run in vocabulary.between.split(part)]
     subject = {word for run in runs for word in find_subject(run, wording.language)}
@@ -177,7 +177,7 @@ def _name_days(periods: Sequence[Period], languages: Sequence[Language], zone: t
 
 
 def flag_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
-    """Return a mask of the timestamps that lie in any of the periods."""
+    """Return a mask of the timestamps that fall within any of the periods."""
     inside = np.zeros(len(times), bool)
     for start, end in periods:
         inside |= (start <= times) & (times < end)
@@ -185,7 +185,7 @@ def flag_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
 
 
 def _list_years(times: NDArray[np.int64], now: datetime) -> range:
-    """Return the years that a date without one may mean: those of the messages, and one more on each side."""
+    """Return the candidate years for a date without a year: those with messages, plus one on each side."""
     if not len(times):
         return range(now.year - 1, now.year + 1)
     first, last = (_EPOCH.year + int(time / DAY // 365.25) for time in (times.min(), times.max()))
@@ -193,18 +193,18 @@ def _list_years(times: NDArray[np.int64], now: datetime) -> range:
 
 
 def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
-    """Return the latest period that has begun, if possible one in which something was said."""
+    """Return the latest period that has started, preferring one that contains messages."""
     return max(periods, key=lambda period: (period.start <= now, flag_periods(times, [period]).any(), period.start))
 
 
 def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) -> list[Period]:
-    """Return the period that "last time" means: the last sitting before the current one, if there is any."""
+    """Return the period that "last time" refers to: the sitting before the current one, if any."""
     earlier = table.time <= now
     ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
     if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
         ongoing = table.conversation[-1]
 
-    # Leave out the current sitting. With `now` added, it has no messages if the chat has been idle for long.
+    # Exclude the current sitting. Appending `now` makes it empty if the chat has been idle for a long time.
     in_ongoing = earlier & (table.conversation == ongoing)
     earlier &= ~(in_ongoing & (table.time >= _find_sitting(np.append(table.time[in_ongoing], now)).start))
     if not earlier.any():

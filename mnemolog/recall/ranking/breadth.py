@@ -1,7 +1,7 @@
-"""Keep one sitting from taking all places, when a question is about a period or a subject with a long history.
+"""Stop one sitting from dominating the results for a period, or for a subject with a long history.
 
-A *sitting* is here one conversation on one day (UTC). Scores have an entry for each message of the table, and -inf
-leaves a message out. No function changes the scores that it is given.
+Here, a *sitting* is one conversation on one day (UTC). Score arrays have one entry per message, and -inf excludes a
+message. These functions never modify their input.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ LEADERS = 3
 
 
 def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) -> Scores:
-    """Lower each score by `penalty` for each doubling of the better ones of its conversation and day."""
+    """Subtract `penalty` from a score each time its rank within the sitting doubles."""
     places = np.flatnonzero(np.isfinite(scores))
     sittings = table.time[places] // DAY * len(table.conversations) + table.conversation[places]
     # Each message's rank in its sitting, 0 for the best. The double `argsort` turns scores into ordered integers.
@@ -31,9 +31,9 @@ def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) ->
 
 
 def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Scores) -> Mask:
-    """Return which of the user's messages are not far behind the best, in both words and strength.
+    """Flag the user messages whose keyword score and strength are both close to the best.
 
-    `words` has the keyword scores, and `strength` the relevance by which a gate admits messages (`selection.Reasons`).
+    `words` contains the keyword scores, and `strength` is the relevance used by gates (`selection.Reasons`).
     """
     own = np.isfinite(scores) & ~table.by_assistant & np.isfinite(strength) & (words > 0)
     least_words, least_strength = (WEIGHTS.newest_match * signal[own].max(initial=0.0) for signal in (words, strength))
@@ -42,8 +42,8 @@ def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Sco
 
 
 def promote_newest(table: MessageTable, scores: Scores, matches: Mask) -> Scores:
-    """Put the newest of the matches just behind the third hit, as it may say how the subject stands now."""
-    # Reversed, so that of equal timestamps `argmax` picks the message that was stored last.
+    """Move the newest match just behind the third hit, because it may have the latest information."""
+    # Reverse the order, so that `argmax` breaks ties in favour of the message stored last.
     places = np.flatnonzero(matches & np.isfinite(scores))[::-1]
     if not len(places):
         return scores
@@ -51,13 +51,13 @@ def promote_newest(table: MessageTable, scores: Scores, matches: Mask) -> Scores
 
 
 def promote_dated(scores: Scores, is_dated: Mask) -> Scores:
-    """Favour the entries of a named period. The best hits keep a place, such as the budget that was set before it."""
+    """Boost messages from the requested period, but keep the top hits, such as a budget that was set earlier."""
     promoted = scores + WEIGHTS.subject_date * is_dated
     return _put_behind_leaders(promoted, select_top(scores, LEADERS)) if is_dated.sum() > LEADERS else promoted
 
 
 def admit_behind_leaders(scores: Scores, places: Places, own_scores: Scores) -> Scores:
-    """Give messages their own scores even if they were left out, and at least the place just behind the third hit."""
+    """Restore the scores of excluded messages, and rank them no lower than just behind the third hit."""
     admitted = scores.copy()
     admitted[places] = np.maximum(scores[places], own_scores[places])
     return _put_behind_leaders(admitted, places)

@@ -1,9 +1,9 @@
-"""Questions that ask for an earlier answer of the assistant, such as "Give me that query again".
+"""Handle requests for an earlier answer, such as "Give me that query again".
 
-1. Grammar tells them apart from other turns. The models' vectors cannot: they encode the subject, and not the tense.
+1. These requests are detected by their grammar, because embeddings capture the subject but not the tense.
 2. Only the subject is searched for, since "recommend" and "again" are rare words that would outweigh it.
-3. A request and its answer are ranked as one, because the request says best what its answer is about.
-4. The best answer is shown whole, and so is a second that is close. After a weak match, none is.
+3. Each request is ranked together with its answer, because the request best describes the answer's subject.
+4. The best answer is shown in full, as is a close second, unless the match is weak.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from mnemolog.projections.words.scoring import Scores
 from mnemolog.recall.weights import WEIGHTS
 
 _LEAD_STEP = 4.0
-"""The score by which a whole answer leads the next. It exceeds any difference in `WEIGHTS.cost`."""
+"""The score gap between whole answers. It is larger than any `WEIGHTS.cost` penalty."""
 
 
 def find_partners(table: MessageTable) -> Places:
-    """Return for a request the position of its answer, and the reverse. Any other message has its own."""
+    """Map each request's position to its answer's, and vice versa. Other messages map to themselves."""
     following = table.neighbours[NEXT]
     requests = np.flatnonzero(~table.by_assistant & (following != NONE) & table.by_assistant[following])
     partners = np.arange(len(following))
@@ -31,7 +31,7 @@ def find_partners(table: MessageTable) -> Places:
 def promote_answers(scores: Scores, partners: Places, among: Mask) -> tuple[Scores, list[int]]:
     """Put the best answers first, each before its request. Return the new scores, and the answers to show whole."""
     answers = select_top(np.where(among, scores, -np.inf), WEIGHTS.whole_answers)
-    # The best answer may be a short reply, for which its request stands.
+    # The best answer may be a short reply that was merged into its request.
     best = scores[among | among[partners]].max(initial=-np.inf)
     answers = answers[scores[answers] >= best - WEIGHTS.rival_answer]
     leads = scores.max() + _LEAD_STEP * (WEIGHTS.whole_answers - np.arange(len(answers)))

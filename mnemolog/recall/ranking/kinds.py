@@ -1,8 +1,8 @@
 """Order the messages that a gate has admitted. There is a function for each `Kind` of plan.
 
-For a prompt, equal texts count once, and a question stands for its short replies, which are attached to it.
+For prompts, duplicates count once, and short replies are attached to their question.
 
-Messages are named by their positions in the table. A score of -inf leaves a message out.
+Messages are identified by table position. A score of -inf excludes a message.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 class Choice(NamedTuple):
-    """The best messages, each with its score. The first `most` of them may be shown.
+    """The best messages and their scores. Only the first `most` may be shown.
 
-    `attached` has the messages that accompany each, such as a question's short replies. `strongest` lists the messages
-    with the strongest reasons; the first of them determines `most`. `whole` lists those to show whole.
+    `attached` maps each message to those shown with it, such as short replies. `strongest` lists the most relevant
+    messages, and its first entry determines `most`. `whole` lists the messages to show in full.
     """
 
     scores: dict[int, float]
@@ -49,7 +49,7 @@ class Choice(NamedTuple):
 
 
 def choose_best(ranking: Ranking, showable: Mask, count: int) -> Choice:
-    """Return the `count` best of some messages."""
+    """Return the `count` best messages among `showable`."""
     match ranking.query.plan.kind:
         case Kind.SEARCH:
             return _choose_results(ranking, showable, count)
@@ -68,7 +68,7 @@ def _choose_results(ranking: Ranking, showable: Mask, count: int) -> Choice:
     scores = _score_admitted(ranking, admission.allowed, _find_on_subject(ranking))
     scores = _put_identical_first(ranking, scores, admission.allowed)
 
-    # The further copies of all texts go behind the last distinct text.
+    # Rank duplicates below all distinct texts.
     scores, copy_scores = merge_copies(ranking.table, ranking.query, scores, ranking.table.text_number)
     is_copy = np.isfinite(copy_scores)
     if is_copy.any():
@@ -83,7 +83,7 @@ def _choose_on_subject(ranking: Ranking, showable: Mask, count: int) -> Choice:
     on_subject = _find_on_subject(ranking)
     scores = _score_admitted(ranking, allowed, on_subject)
 
-    # The messages of a named day bypass the gate, and get places of their own.
+    # Messages from a requested day bypass the gate, and get additional slots.
     of_day = _list_named_day(ranking, showable)
     if len(of_day):
         scores = admit_behind_leaders(scores, of_day, ranking.scores)
@@ -93,7 +93,7 @@ def _choose_on_subject(ranking: Ranking, showable: Mask, count: int) -> Choice:
     exchanges = _PromptExchanges(ranking, showable)
     scores = exchanges.merge(_put_identical_first(ranking, scores, allowed))
 
-    # Unless a period is asked for, the newest matches may say how the subject stands now.
+    # Unless a period was requested, promote the newest matches, which may have the latest information.
     if len(strength) and not (query.in_period & allowed).any():
         is_clear = flag_clear(table, scores, query.words, strength)
         scores = promote_newest(table, scores, on_subject)
@@ -115,14 +115,14 @@ def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
     partners = find_partners(table)
     allowed, most, strength = ranking.gate.admit(showable)
 
-    # A request and its answer pass together, but not across the border of a period.
+    # Admit a request and its answer together, except when results are limited to a period.
     if plan.gate is not Gate.PERIOD_ONLY:
         allowed = (allowed | allowed[partners]) & showable
-    if not plan.forces_whole:  # The same question, asked before, would beat the exchange that it asks for.
+    if not plan.forces_whole:  # An earlier copy of this question would outrank the exchange it asks for.
         repeats_query = table.find_copies(plan.question.text)
         allowed = allowed & ~(repeats_query | repeats_query[partners])
 
-    # Both get the better of their scores, and the better one stays ahead.
+    # Give both messages the higher of their two scores, while preserving their order.
     own_scores = np.where(showable, ranking.scores, -np.inf)
     pair_scores = np.where(allowed, np.maximum(own_scores, own_scores[partners] - ROUNDING), -np.inf)
     exchanges = _PromptExchanges(ranking, showable)
@@ -138,7 +138,7 @@ def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
 
 
 class _PromptExchanges:
-    """The questions with short replies among some messages. Each is ranked as one, and taken apart once chosen."""
+    """Merges each question with its short replies for ranking, and expands it again once chosen."""
 
     def __init__(self, ranking: Ranking, showable: Mask) -> None:
         self._table = ranking.table
@@ -156,14 +156,14 @@ class _PromptExchanges:
 
 
 def _find_on_subject(ranking: Ranking) -> Mask:
-    """Return the user's messages on the query's subject if they are a large share of all, as in a log; else none."""
+    """Flag the user messages on the query's subject, but only if they make up a large share, as in a log."""
     table, query = ranking.table, ranking.query
     own = query.wanted & table.embedded & ~table.by_assistant & ~ranking.is_identical
     return flag_main_subject(ranking.cosines, own, query.chance) if ranking.cosines else np.zeros_like(own)
 
 
 def _score_admitted(ranking: Ranking, allowed: Mask, on_subject: Mask) -> Scores:
-    """Return the admitted messages' scores. The entries of a log differ only by chance, so a named date decides."""
+    """Score the admitted messages. Log entries score almost the same, so boost those from a requested date."""
     topic = ranking.query.plan.topic
     scores = np.where(allowed, ranking.scores, -np.inf)
     if topic.selects or not topic.periods:
@@ -177,9 +177,9 @@ def _put_identical_first(ranking: Ranking, scores: Scores, allowed: Mask) -> Sco
 
 
 def _list_named_day(ranking: Ranking, showable: Mask) -> Places:
-    """Return the user's best messages of a day that the query names. They need no other reason.
+    """Return the best user messages from a day mentioned in the query, regardless of relevance.
 
-    "Today 89.2" shares no word and little meaning with "What did I weigh on 2 June?", so only its date finds it.
+    For "What did I weigh on 2 June?", the message "Today 89.2" can only be found by its date.
     """
     table, plan = ranking.table, ranking.query.plan
     if plan.gate is not Gate.RELEVANT or not plan.topic.days:

@@ -1,9 +1,9 @@
-"""Find when else a recalled text was said. "I had a migraine today" on six days takes one line, but is six events.
+"""Find repeats of a recalled text. "I had a migraine today" on six days is one line, but six events.
 
 1. A copy has the same speaker and the same text, apart from case and spacing. A question with short replies is a copy
    only if its replies are equal, too.
-2. A copy counts only if it could be shown itself. Only its row tells that, so the rows that are read are limited.
-3. If the query names a period in which the text was said, only the copies of that period count.
+2. A copy only counts if it is visible. Checking that requires reading its row, so the number of copies is limited.
+3. If the text was said during a period mentioned in the query, only copies from that period count.
 
 A *place* is a message's index in the table.
 """
@@ -23,11 +23,11 @@ from mnemolog.recall.planning.topic import flag_periods
 
 _BEST_HITS = 4
 _COPIES_OF_BEST, _COPIES_OF_OTHERS = 500, 60
-"""How many copies are read for the best hits together, and for the others, apart from each hit's oldest copy."""
+"""The total copies to read for the best hits and for the rest, in addition to each hit's oldest copy."""
 
 
 class RepeatFinder:
-    """Finds the copies of one search's hits, among the `showable` messages of a table that does not grow."""
+    """Finds copies of a search's hits among the `showable` messages. The table must not grow."""
 
     def __init__(self, table: MessageTable, showable: Mask, periods: Sequence[Period]) -> None:
         self._table = table
@@ -40,13 +40,13 @@ class RepeatFinder:
         places: Mapping[str, int],
         read_rows: Callable[[Sequence[int]], Awaitable[Mapping[int, MessageRow | None]]],
     ) -> list[RankedMessage]:
-        """Return the hits, each with the timestamps of its copies. `places` has the position of each hit's id."""
+        """Add the timestamps of its copies to each hit. `places` maps hit ids to positions."""
         hit_places = [places[hit.message["id"]] for hit in hits]
         copies, replies = self._find_copies(hit_places)
         if not copies:
             return list(hits)
 
-        # Read the copies with their short replies. A row is None if it may not be shown, and its copy is not counted.
+        # Read the copies and their short replies. Copies with a hidden row are not counted.
         read_copies = _limit_copies(copies, hit_places[:_BEST_HITS], _COPIES_OF_BEST)
         read_copies |= _limit_copies(copies, hit_places[_BEST_HITS:], _COPIES_OF_OTHERS)
         units = {copy: [copy, *replies.get(copy, ())] for copy in chain(*read_copies.values())}
@@ -71,7 +71,7 @@ class RepeatFinder:
         candidates = np.flatnonzero(self._showable & flag_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
 
-        # A short reply such as "Yes" is no event of its own. It counts only as a part of its question's exchange.
+        # A short reply such as "Yes" only counts as part of its question's exchange.
         exchanges, numbers = share_exchanges(table, self._showable)
         is_reply = np.zeros(len(self._showable), bool)
         is_reply[exchanges.places] = True
@@ -95,7 +95,7 @@ class RepeatFinder:
 
 
 def _limit_copies(copies: Mapping[int, Places], places: Sequence[int], room: int) -> dict[int, list[int]]:
-    """Return the oldest copy of each message, and its newest ones while there is room."""
+    """Return each message's oldest copy, plus as many of its newest copies as `room` allows."""
     limited = {}
     for place in filter(copies.__contains__, places):
         oldest, *others = copies[place].tolist()

@@ -1,8 +1,8 @@
-"""Decide which candidates may enter a prompt, and which copy of a text represents the others.
+"""Decide which candidates are relevant enough for a prompt, and which duplicate represents the others.
 
-The functions take arrays with one entry for each candidate. They need no texts.
+These functions work on arrays with one entry per candidate.
 
-`texts` has a small number for each candidate, which is equal for the copies of one text.
+`texts` assigns each candidate a small integer, which is the same for all copies of a text.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ class Reasons(NamedTuple):
     """The relevance signals of each candidate."""
 
     cosine: Scores
-    """The plain cosine with the query. It is NaN without a vector, and if the model cannot read the query."""
+    """The plain cosine with the query, or NaN if there is no vector or the model cannot read the query."""
     reason: Scores
-    """The cosine, plus a weighted share of the query that the candidate's words cover."""
+    """The cosine plus a bonus for the fraction of query words that match."""
     strength: Scores
-    """The reason, with the cosine measured from the owner's mean, which is high in German or within one project.
+    """The reason, with the cosine relative to the owner's mean, which can be high for German or a single project.
 
-    For a turn that is near to small talk, the cosine is measured from the small talk level, if that is higher.
+    For turns that resemble small talk, the small talk level is used instead if it is higher.
     """
 
     def find_sufficient(self, threshold: float | None) -> Mask:
         """Return which candidates are relevant enough.
 
-        A caller's threshold decides for the candidates with a cosine.
+        If `threshold` is given, it is used for all candidates that have a cosine.
         """
         has_reason = self.reason >= WEIGHTS.least_reason
         return (
@@ -54,10 +54,11 @@ def weigh_reasons(
     *,
     chance: Chance = UNKNOWN_CHANCE,
 ) -> Reasons:
-    """Return the reasons. Words stand in for a missing cosine, and equal texts count once for the mean.
+    """Compute the relevance signals, using keywords alone where there is no cosine.
 
-    `coverage` is the share of the query that each candidate's words match. `embedded` flags those with a vector, and
-    `is_repeat` those to leave out of the mean. `chance` has the query's cosines with unrelated texts.
+    `coverage` is the fraction of the query that each candidate's words match. `embedded` flags candidates with a
+    vector, and `is_repeat` flags those to exclude from the mean. `chance` gives the query's cosines with unrelated
+    texts.
     """
     by_words_alone = WEIGHTS.coverage_alone * coverage
     if cosines is None:
@@ -65,13 +66,13 @@ def weigh_reasons(
 
     counted = cosines.plain[embedded & ~is_repeat]
     counted = np.where(counted == NOT_COMPARED, cosines.hidden_mean, counted)
-    # A match counts like an unrelated text, or each message on a subject would weaken the others.
+    # Count matches as unrelated texts in the mean, so that messages on the same subject don't weaken each other.
     mean = np.where(counted < chance.level, counted, chance.usual).sum() / (len(counted) + WEIGHTS.unseen_texts)
 
     by_words = WEIGHTS.coverage * coverage
     strength = (cosines.plain - mean) / (1 - mean) + by_words
     if small_talk_level > max(mean, 0):
-        # "how is my mother doing" is near to a greeting, too, so a clear match still lets one message in.
+        # "how is my mother doing" also resembles a greeting, so a clear match still admits one message.
         least = np.where(strength >= WEIGHTS.clear_match, WEIGHTS.least_reason, -np.inf)
         strength = np.maximum((cosines.plain - small_talk_level) / (1 - small_talk_level) + by_words, least)
 
@@ -83,14 +84,14 @@ def weigh_reasons(
 
 
 def count_places(strength: float, bar: float = WEIGHTS.least_reason) -> int:
-    """Return how many messages a prompt may get: one if the best strength reaches the bar, then exponentially more."""
+    """Return how many messages to include: one when `strength` reaches `bar`, and exponentially more above it."""
     return int(2 ** min((strength - bar) / WEIGHTS.doubling, _MOST_DOUBLINGS)) if strength >= bar else 0
 
 
 def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
     """Return each candidate's rank among the copies of its text. Rank 0 represents the others.
 
-    A higher `preference` comes first, and then the later candidate.
+    Copies are ranked by highest `preference`, and then by latest position.
     """
     # After sorting, the copies of a text form a run. A rank is the distance from the start of that run.
     order = np.lexsort((preference, texts))[::-1]
@@ -101,12 +102,12 @@ def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Pl
 
 
 def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
-    """Return the candidates to which `number_copies` gives 0, without sorting."""
+    """Return the candidates that `number_copies` would rank first, without sorting."""
     highest = np.full(texts.max(initial=0) + 1, np.iinfo(np.int64).min)
     np.maximum.at(highest, texts, preference)
     preferred = np.flatnonzero(preference == highest[texts])
 
-    # Of equally preferred copies, the last one wins.
+    # On a tie, the last copy wins.
     last = np.zeros(len(highest), np.intp)
     np.maximum.at(last, texts[preferred], preferred)
     representatives: Places = preferred[last[texts[preferred]] == preferred]
@@ -114,7 +115,7 @@ def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64])
 
 
 def find_best_of_copies(texts: NDArray[np.int64], scores: Scores) -> Scores:
-    """Return for each candidate the best score of those with an equal text."""
+    """Return each candidate's best score across all copies of its text."""
     best = np.full(texts.max(initial=0) + 1, -np.inf)
     np.maximum.at(best, texts, scores)
     return best[texts]

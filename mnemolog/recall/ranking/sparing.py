@@ -1,7 +1,6 @@
-"""Decide which messages stand out, for a model that keeps every context in its history, such as a coding agent.
+"""Select only exceptional matches for models that keep every context in their history, such as coding agents.
 
-Within one project, some message matches nearly every prompt, and the nearest text to an instruction is an older
-instruction.
+Within a project, nearly every prompt matches some message, and instructions mostly match older instructions.
 """
 
 from __future__ import annotations
@@ -17,11 +16,11 @@ from mnemolog.recall.planning.plan import Plan
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUTINE_CONVERSATIONS = 3
-"""A match that this many conversations reach is routine."""
+"""A match strength that occurs in this many conversations is considered routine."""
 
 
 class Standard(NamedTuple):
-    """Which messages may be shown at all, and the strength that a message needs to be shown on its own."""
+    """The eligible messages, and the minimum strength for a message to be shown on its own."""
 
     showable: Mask
     bar: float
@@ -34,8 +33,7 @@ def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mas
         in_view = recent & ~np.isin(table.number, plan.question.withdrawn_numbers)
         bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
     if has_question(plan.question.text):
-        # People repeat a fact when the agent has forgotten it, so repeats must not hide the fact from a question about
-        # it.
+        # Users repeat facts that the agent has forgotten, so repeats must not make a fact look routine.
         routine = _measure_routine(table, strength, allowed & ~table.is_repeat)
         return Standard(allowed, max(bar, min(routine + WEIGHTS.question_lead, WEIGHTS.sure_strength)))
     is_no_order = table.by_assistant | (table.length > WEIGHTS.short_reply_bytes)
@@ -43,7 +41,7 @@ def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mas
 
 
 def _measure_routine(table: MessageTable, strength: Scores, counted: Mask) -> float:
-    """Return the strength that enough conversations reach to make it routine."""
+    """Return the highest strength that is reached in enough conversations to be routine."""
     best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
     np.maximum.at(best, table.conversation[counted], strength[counted])
     return float(np.sort(best)[-_ROUTINE_CONVERSATIONS])

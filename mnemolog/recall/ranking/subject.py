@@ -1,7 +1,7 @@
-"""Recognise the messages that are on a query's subject, even if all of the owner's messages are.
+"""Identify messages on a query's subject, even when all of the owner's messages share that subject.
 
-Other signals compare a message with the owner's others, so they see nothing in a log of one subject. This one compares
-it with the chance level: the cosine that unrelated texts seldom reach.
+Other signals are relative to the owner's other messages, so they fail on a single-subject log. This one uses the
+*chance level*, a cosine that unrelated texts rarely reach.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 def add_chance(model: str, calibration: Calibration | None, text: str, encoding: Encoding) -> Encoding:
-    """Return the encoding of a query with its chance level: a built-in model's own, or else the calibrated one."""
+    """Add the chance level to a query's encoding, using the built-in value if the model has one."""
     if calibration is None or encoding.readable < WEIGHTS.readable:
         return encoding
 
@@ -36,7 +36,7 @@ def add_chance(model: str, calibration: Calibration | None, text: str, encoding:
 
 
 def _is_english(text: str, encoding: Encoding) -> bool:
-    """Tell whether a text is English. An unlisted language shows in the many words that the model must split."""
+    """Return whether a text is English. Unsupported languages are detected by how many words the tokenizer splits."""
     if ENGLISH not in detect_languages(split_words(text)):
         return False
     if encoding.tokens is None:
@@ -47,7 +47,7 @@ def _is_english(text: str, encoding: Encoding) -> bool:
 
 
 def flag_main_subject(cosines: Cosines, counted: Mask, chance: Chance) -> Mask:
-    """Return which of the `counted` messages are on the query's subject. Return none unless a large share are."""
+    """Flag the `counted` messages that are on the query's subject, but only if they make up a large share."""
     best = cosines.plain[counted].max(initial=0.0)
     least = max(chance.level, chance.usual + WEIGHTS.same_subject * (best - chance.usual))
     on_subject: Mask = counted & (np.where(cosines.plain == NOT_COMPARED, cosines.hidden_mean, cosines.plain) >= least)

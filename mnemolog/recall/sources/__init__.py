@@ -1,1 +1,1 @@
-"""The sources of a context's messages, one in each module."""
+"""The sources of messages for a context, one per module."""

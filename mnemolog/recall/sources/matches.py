@@ -1,4 +1,4 @@
-"""Offer the messages that match a query."""
+"""Collect the messages that match a query."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from mnemolog.recall.ranking.phases import Ranking
 from mnemolog.recall.ranking.stray_secrets import drop_stray_secrets
 
 _MOST_ROWS = 2_000
-"""The cap on how many candidates a round chooses when it reads ahead."""
+"""The maximum number of candidates to read ahead in one round."""
 
 
 async def collect_matches(history: History, ranking: Ranking, among: Mask) -> list[RankedMessage]:
-    """Return the best of some messages. A short reply follows its question, with the same score."""
+    """Return the best matches. Short replies follow their question and share its score."""
     hits = await _read_best(history.reader, ranking, among)
     return await drop_stray_secrets(hits, ranking, history) if ranking.query.plan.drops_stray_secrets else hits
 
@@ -27,8 +27,8 @@ async def collect_matches(history: History, ranking: Ranking, among: Mask) -> li
 async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[RankedMessage]:
     """Choose the best messages, and read their rows.
 
-    Only its row tells whether a message may be shown. If it may not, the choice is repeated without it, so that it
-    does not represent its copies, bring in its reply, or let weaker messages in.
+    Visibility is only known after reading a row. If a message is hidden, the selection is repeated without it, so that
+    it cannot represent its copies, add its reply or admit weaker messages.
     """
     rows: Rows = {}
     count = limit = ranking.query.plan.question.limit
@@ -39,9 +39,9 @@ async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[R
         choice = choose_best(ranking, showable, count)
         scores = _score_hits(choice, limit)
 
-        # The choice holds if the hits may be shown, and so may the strongest match, which has set their number.
+        # The selection is final if all hits are visible, including the strongest match, which set the limit.
         wanted = deciding = [*scores, *choice.strongest[:1]]
-        if hidden:  # Reading ahead keeps the rounds few if most messages are hidden.
+        if hidden:  # Read ahead to reduce the number of rounds.
             copies = _list_unread_copies(ranking, hidden, rows)[:count]
             wanted = [*choice.scores, *chain(*choice.attached.values()), *choice.strongest, *copies]
             count = min(4 * count, _MOST_ROWS)
@@ -56,7 +56,7 @@ async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[R
 
 
 def _score_hits(choice: Choice, limit: int) -> dict[int, float]:
-    """Return the scores of the messages to show, by position. An attached message follows the one that it is for."""
+    """Return the scores of the messages to show, by position. Attached messages follow their parent."""
     scores = {}
     for best, score in islice(choice.scores.items(), min(limit, choice.most)):
         for place in (best, *choice.attached.get(best, ())):

@@ -1,7 +1,7 @@
-"""Answer a question that looks back and names no subject, such as "What do you know about me?".
+"""Answer general questions about the past, such as "What do you know about me?".
 
-No text is more similar to such a question than another, so it gets the user's own messages, newest first.
-It does not ask for their passwords, so these stay out. A mere guess at a secret hides nothing here.
+Similarity is useless for such questions, so the user's own messages are returned, newest first. Obvious credentials are
+excluded, but messages that are only suspected of being secrets are kept.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ from mnemolog.recall.weights import WEIGHTS
 _READ_MESSAGES = 1_000
 
 Unit = list[int]
-"""The position of a message, or those of a question and its short replies."""
+"""The position of a message, or the positions of a question and its short replies."""
 
 
 def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
-    """Return the user's messages, newest first. Their questions say less about them, so these get fewer places."""
+    """Return the user's messages, newest first. Questions reveal less about the user, so they rank lower."""
     places = np.flatnonzero(among & ~table.by_assistant)[::-1]
     places = places[np.argsort(-table.time[places], kind="stable")]
     asks = table.asks[places]
 
-    # Interleave both kinds: the nth question follows the (n * statements_per_question)th of the other messages.
+    # Interleave them, with one question after every `statements_per_question` other messages.
     ranks = np.where(asks, np.cumsum(asks) * WEIGHTS.statements_per_question, np.cumsum(~asks))
     places = places[np.lexsort((asks, ranks))[:_READ_MESSAGES]]
 
-    # A message that belongs to an exchange brings all of it, so a unit may be listed more than once.
+    # Each message expands to its whole exchange, so a unit may be listed more than once.
     exchanges = find_exchanges(table, among).keep(np.isin(np.arange(len(table)), places))
     units = {place: unit for unit in map(exchanges.list_places, range(len(exchanges.starts))) for place in unit}
     return [units.get(place, [place]) for place in places.tolist()]
@@ -49,8 +49,7 @@ async def collect_overview(history: History, among: Mask, limit: int) -> list[Ra
     """Return the user's newest `limit` messages or exchanges that may be shown, without copies and small talk."""
     units = _list_own_messages(history.table, among)
 
-    # Units are keyed by their speakers and texts, so that only the newest copy stays. Pages are larger than the limit,
-    # because some units are dropped.
+    # Key units by speaker and text to keep only the newest copy. Read extra units, because some are dropped.
     chosen: dict[tuple[str, ...], list[MessageRow]] = {}
     for start in range(0, len(units), 2 * limit):
         page = units[start : start + 2 * limit]
@@ -67,7 +66,7 @@ async def collect_overview(history: History, among: Mask, limit: int) -> list[Ra
 
 
 def _list_hits(units: Sequence[Sequence[MessageRow]]) -> list[RankedMessage]:
-    """Return the units' messages with falling scores, except for the units that have a credential."""
+    """Return the units' messages with decreasing scores, skipping units that contain a credential."""
     hits = []
     for rank, rows in enumerate(units):
         if not any(has_credential(row["content"]) for row in rows):
@@ -76,9 +75,9 @@ def _list_hits(units: Sequence[Sequence[MessageRow]]) -> list[RankedMessage]:
 
 
 def _is_informative(rows: Sequence[MessageRow]) -> bool:
-    """Tell whether a unit says something about the user. "Yes" does, after "Are you vegan?"."""
+    """Return whether a unit says something about the user, as "Yes" does after "Are you vegan?"."""
     opening = rows[0]["content"]
     has_person = any(row["role"] != "ASSISTANT" for row in rows)
-    if has_person and is_small_talk(opening):  # "How are you?" may get more than "Fine."
+    if has_person and is_small_talk(opening):  # The reply to "How are you?" may be informative.
         return not all(is_small_talk(row["content"]) for row in rows if row["role"] != "ASSISTANT")
     return has_person and not asks_for_overview(opening)

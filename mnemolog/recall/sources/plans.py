@@ -1,8 +1,8 @@
 """Find the plans for the day that a question asks about.
 
-"Tomorrow I pick up Mia" shares no word with the next morning's "What do I need to do today?". So the recent messages
-with a word for a day are read, and their days are counted from their own dates. Nothing is stored for this, because a
-message's date depends on the time zone of the question.
+"Tomorrow I pick up Mia" shares no keywords with the next morning's "What do I need to do today?". Recent messages that
+mention a day are therefore read and resolved against their own dates. This cannot be precomputed, because the dates
+depend on the question's time zone.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def list_plan_candidates(
     table: MessageTable, among: Mask, days: Collection[date], question: MessageQuestion
 ) -> list[int]:
-    """Return the positions of the newest messages that may name one of the days, by their time and their words."""
+    """Return the positions of recent messages that might mention one of the days."""
     zone = _get_zone(question)
     is_recent = np.zeros(len(table), bool)
     for day in days:
         start = from_datetime(datetime(day.year, day.month, day.day, tzinfo=zone))
         is_recent |= (start - _NOTICE_DAYS * DAY <= table.time) & (table.time < start + DAY)
 
-    # The table has no texts, so its index of terms finds the messages with a word or a number for one of the days.
+    # The table does not store texts, so use its term index to find words or numbers for these days.
     places = np.flatnonzero(among & is_recent)
     if len(places):
         numbers = [word for day in days for word in (*name_day(day, ()).numbers, f"{day.day:02}")]
@@ -66,19 +66,19 @@ def list_plan_candidates(
 
 @cache
 def _list_day_terms(weekday: int) -> Codes:
-    """Return the terms with which any language can name a day that has this weekday."""
+    """Return the terms that can refer to this weekday in any supported language."""
     lists = [f"{language.coming_words} {language.weekdays.split()[weekday]}" for language in LANGUAGES]
     return terms([" ".join(lists).replace("/", " ")], asked=True, whole=True)
 
 
 def find_plan(text: str, said: date, days: Collection[date], *, by_assistant: bool = False) -> str | None:
-    """Return the first sentence of a message that names one of the days, counted from the day when it was said."""
+    """Return the first sentence that mentions one of `days`, relative to the date the message was `said`."""
     text = text[:_READ_CHARACTERS]
     languages = detect_languages(split_words(text))
     for sentence in split_sentences_keeping_dates(text):
         mentions = find_days(sentence, languages, said)
         named = mentions.days.intersection(days)
-        # "How can I help you today?" is no plan, but "Can you remind me to call Mia tomorrow?" is one.
+        # "How can I help you today?" is not a plan, but "Can you remind me to call Mia tomorrow?" is.
         if by_assistant or has_question(sentence):
             named.discard(said)
         if named and not (by_assistant and has_question(sentence)) and not _is_farewell(sentence, mentions.rest):
@@ -87,7 +87,7 @@ def find_plan(text: str, said: date, days: Collection[date], *, by_assistant: bo
 
 
 def _is_farewell(sentence: str, rest: str) -> bool:
-    """Tell whether a sentence such as "Talk to you tomorrow" is a greeting, with or without its day."""
+    """Return whether a sentence is just a farewell, such as "Talk to you tomorrow"."""
     words = split_words(rest)
     is_greeting = any(load_vocabulary(language).addresses.occur_in(words) for language in detect_languages(words))
     return is_small_talk(sentence) or (is_greeting and is_small_talk(rest))
@@ -103,7 +103,7 @@ async def add_plans(history: History, among: Mask, plan: Plan, hits: list[Ranked
 
 
 def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow], plan: Plan) -> list[RankedMessage]:
-    """Return the candidates that are plans for the days, followed by the other hits, which they outrank."""
+    """Return the candidates that contain plans for the requested days, ranked above the other hits."""
     question, days = plan.question, plan.topic.plan_days
     zone = _get_zone(question)
     score = max((hit.score for hit in hits), default=0.0) + WEIGHTS.plan
@@ -112,7 +112,7 @@ def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow],
     for row in candidates:
         said = (_EPOCH + timedelta(microseconds=row.get("said", row["created"]))).astimezone(zone).date()
         if sentence := find_plan(row["content"], said, days, by_assistant=row["role"] == "ASSISTANT"):
-            # A context would cut a long text around the words of the question, which the plan does not have.
+            # Cut long texts here, because packing would look for the query's words, which the plan lacks.
             is_long = plan.kind is not Kind.SEARCH and len(row["content"].encode()) > _PASSAGE_BYTES
             text = find_passage(row["content"], sentence, _PASSAGE_BYTES) if is_long else row["content"]
             plans[row["id"]] = RankedMessage({**row, "content": text}, score)

@@ -1,10 +1,11 @@
-"""Offer a context what was said last, whatever the turn says. No rule of wording or of language decides this.
+"""Collect the most recent messages for a context, regardless of the query's wording or language.
 
-1. In a chat's first turns, the last chat's ending comes first. The user's own messages follow, newest first.
-2. A short reply comes with its question. Other answers stay out: they would meet few needs, and expose more.
-3. A secret stays out. A long message is judged whole, and then keeps its beginning and its end.
+1. Early in a chat, the end of the previous chat comes first. The user's own messages follow, newest first.
+2. Short replies include their question. Other assistant messages are omitted, because they rarely help and expose more
+   data.
+3. Secrets are excluded. Long messages are checked in full, and then shortened to their beginning and end.
 
-The service drops what could bring hidden text back (`service.recall.recent_filter`).
+The service removes anything that could reveal hidden text (`service.recall.recent_filter`).
 """
 
 from __future__ import annotations
@@ -24,23 +25,23 @@ from mnemolog.recall.sources.room import may_leave_room
 
 _ENDING_MESSAGES = 4
 _OPENING_TURNS = 2
-"""After this many turns of the user, a chat no longer gets the last chat's ending."""
+"""After this many user turns, the end of the previous chat is no longer included."""
 _BEGINNING_CHARACTERS, _END_CHARACTERS = 180, 120
 _LAST_SENTENCE_CHARACTERS = 200
 _WORD_AT_END, _WORD_AT_START = re.compile(r"\s\S{0,20}\Z"), re.compile(r"\A\S{0,20}\s")
-"""The last and the first word of a slice, which the slicing may have cut in half."""
+"""Match the last and first words of a slice, which may have been cut in half."""
 
 
 async def collect_recent(
     history: History, among: Mask, question: MessageQuestion, found: Sequence[RankedMessage]
 ) -> list[RankedMessage]:
-    """Return the recent messages, newest first. Nothing is read if the lines that were `found` leave no room."""
+    """Return recent messages, newest first. Nothing is read if the `found` lines already fill the budget."""
     has_room = may_leave_room(found, question.recent_tokens)
     if not has_room and not may_resume(question.turn):
         return []
 
     table = history.table
-    # `newest`, `ending` and `places` are positions in the table. Calls of tools (`is_step`) stay out.
+    # `newest`, `ending` and `places` are table positions. Tool calls (`is_step`) are excluded.
     newest = select_top(np.where(among & ~table.is_step, table.time, -np.inf), question.limit).tolist()
     ending = _list_ending(history, newest, question)
     places = [place for place in newest if place in ending or (has_room and not table.by_assistant[place])]
@@ -59,7 +60,7 @@ async def collect_recent(
 def _add_question(
     history: History, place: int, hit: RankedMessage, shown: dict[int, MessageRow]
 ) -> list[RankedMessage]:
-    """Return a hit with the question that it replies to, if any. "In Porto." alone may be about anybody."""
+    """Return a hit with the question it answers, if any, because "In Porto." is ambiguous on its own."""
     asked = history.find_question(place)
     if asked == NONE or not history.table.asks[asked]:
         return [hit]
@@ -72,7 +73,7 @@ def _add_question(
 
 
 def _list_ending(history: History, newest: Sequence[int], question: MessageQuestion) -> list[int]:
-    """Return the last other chat's final messages; none once the ongoing chat has a subject of its own."""
+    """Return the final messages of the previous chat, unless the current chat is already under way."""
     table = history.table
     in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
     # The current turn may be stored already, and does not count.
@@ -98,7 +99,7 @@ def _shorten(row: MessageRow) -> MessageRow:
         return row
     beginning = _WORD_AT_END.sub("", text[:_BEGINNING_CHARACTERS])
     end = _WORD_AT_START.sub("", text[-_END_CHARACTERS:])
-    if row["role"] == "ASSISTANT":  # The next turn goes on from an answer's last sentence, so that is not cut.
+    if row["role"] == "ASSISTANT":  # Keep an answer's last sentence, because the next turn continues from it.
         sentences = split_sentences_keeping_dates(text[-_LAST_SENTENCE_CHARACTERS:])
         if len(sentences) > 1 and len(sentences[-1]) > len(end):
             end = sentences[-1]
@@ -106,7 +107,7 @@ def _shorten(row: MessageRow) -> MessageRow:
 
 
 def _keep_question(row: MessageRow) -> MessageRow:
-    """Return a short answer whole, and of a long one the question that the next message replies to."""
+    """Shorten a long assistant message to its final question."""
     if len(row["content"]) <= _BEGINNING_CHARACTERS + _END_CHARACTERS:
         return row
     return {**row, "content": add_last_question("", row["content"]).strip()}

@@ -1,4 +1,4 @@
-"""Estimate the room that lines take, so that a source reads and checks only what may be packed."""
+"""Estimate the size of lines, so that sources only read messages that could fit in the context."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ _DATE_TOKENS, _TOKEN_CHARACTERS, _LINE_SHARE = 11, 4, 5
 
 
 def estimate_line(length: int) -> int:
-    """Return about how many tokens the line for a text of this length has."""
+    """Estimate the tokens in a line whose text has this length."""
     return _DATE_TOKENS + length // _TOKEN_CHARACTERS
 
 
 def may_leave_room(found: Sequence[RankedMessage], budget: int) -> bool:
-    """Tell whether some lines may leave room in a budget. Packing cuts a long one to its share."""
+    """Return whether the `found` lines might leave room in the budget, assuming that long ones are cut."""
     lengths = {hit.message["id"]: len(hit.message["content"]) for hit in found}
     tokens = sum(min(estimate_line(length), budget // _LINE_SHARE) for length in lengths.values())
     return tokens < WEIGHTS.surely_full * budget

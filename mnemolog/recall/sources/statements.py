@@ -1,14 +1,15 @@
-"""Offer what a user has said about themselves. "I'm vegan" matters for a recipe, and is not similar to one.
+"""Collect a user's statements about themselves. "I'm vegan" matters for a recipe, despite not resembling one.
 
-1. A probe is a direction among the vectors, so a turn finds its candidates as a query finds its matches.
-2. A statement ranks by how surely it tells a lasting fact, whether the turn needs facts of its kind, and how similar it
-   is to the turn.
-3. A later statement of the same kind, such as another home, may change an earlier one, which is shown only with it.
-4. Rows are read as for any hit, so withdrawn, erased and filtered messages stay out. So do secrets and logs.
+1. A probe is a direction in vector space, so candidates are found with an ordinary vector search.
+2. Statements are ranked by how likely they are to be lasting facts, whether the turn needs that kind of fact, and their
+   similarity to the turn.
+3. A later statement of the same kind, such as a new address, may replace an earlier one. The earlier one is never shown
+   without it.
+4. Withdrawn, erased and filtered messages are excluded as for any hit, and so are secrets and logs.
 5. A short reply such as "Peanuts." comes with the question that it answers.
 
-Such a message is a *statement*. A *probe* is a linear classifier on a vector (`calibration.fitting`), and a *log* is a
-series such as "I walked 6,200 steps today". A context is *crowded* if its matches alone fill the budget.
+A *probe* is a linear classifier on a vector (`calibration.fitting`). A *log* is a series of messages such as "I walked
+6,200 steps today". A context is *crowded* if its matches alone fill the budget.
 """
 
 from __future__ import annotations
@@ -40,11 +41,11 @@ from mnemolog.recall.sources.room import estimate_line, may_leave_room
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUNDS = 5
-"""How often statements are chosen and read, at most. A round is repeated if a chosen one may not be shown."""
+"""The maximum number of selection rounds. Another round runs if a chosen statement cannot be shown."""
 _RESERVES = 1.25
-"""A crowded context is offered statements for this multiple of their reserve, as some are matches already."""
+"""In a crowded context, offer more statements than the reserve holds, because some are already matches."""
 _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
-"""A turn's candidates in a long history: the best in each of two directions, and the newest."""
+"""The number of candidates in a long history: the best for each of two directions, and the newest."""
 _ALL_UP_TO_MESSAGES = 250
 """If the user has no more messages than this, all are candidates."""
 
@@ -52,7 +53,7 @@ _ALL_UP_TO_MESSAGES = 250
 async def rank_statements(
     history: History, among: Mask, encoding: Encoding, cosines: Cosines | None, count: int
 ) -> StatementRanking | None:
-    """Rank the statements in the open table. Return None if there are none, or the index is away."""
+    """Rank the statements in the open table. Return None if there are none or the index is unavailable."""
     calibration = history.calibration
     if calibration is None or encoding.readable < WEIGHTS.readable:
         return None
@@ -86,8 +87,8 @@ async def _find_statements(history: History, among: Mask, calibration: Calibrati
 
 
 def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
-    """Return where a turn's statements lie among the vectors: those that rank high, and any clear facts or changes."""
-    probes = calibration.message_probes[:, :-1]  # without the intercepts, which change no order
+    """Return two search vectors: one for statements relevant to this turn, and one for clear facts or changes."""
+    probes = calibration.message_probes[:, :-1]  # the intercepts do not affect the order
     needs = np.maximum(calibration.probe_turn(encoding.vector), 0)
     need = WEIGHTS.needed_kind * needs @ probes[TOLD_KINDS]
     similarity = WEIGHTS.statement_cosine / (1 - encoding.chance.usual) * np.asarray(encoding.vector)
@@ -95,10 +96,10 @@ def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
 
 
 class StatementRanking:
-    """One turn's choice among some statements. A statement's *number* is its index in `places`."""
+    """Selects the statements for one turn. A statement's *number* is its index in `places`."""
 
     def __init__(self, history: History, places: Places, turn: Matrix, cosines: Scores, count: int) -> None:
-        """Choose the `count` best of the statements at `places`, which are positions in the table, oldest first.
+        """Choose the `count` best statements from `places`, a list of table positions with the oldest first.
 
         `turn` says how much the turn needs each kind of fact. `cosines` has an entry for each message of the table.
         """
@@ -107,9 +108,9 @@ class StatementRanking:
         self._places = places
         self._count = count
         self._is_left = np.ones(len(places), bool)
-        """By number: False once reading has ruled a statement out."""
+        """Whether each statement is still eligible."""
         self._shown: dict[int, list[MessageRow]] = {}
-        """By number, the rows to show for a statement that was read: its question, if it needs one, and itself."""
+        """The rows to show for each statement that was read, including its question if needed."""
 
         values = np.array([history.probes.values[place] for place in places.tolist()])
         self._in_first_person = np.array([place in history.probes.in_first_person for place in places.tolist()])
@@ -130,7 +131,8 @@ class StatementRanking:
     async def collect(self, matches: Sequence[RankedMessage], budget: int) -> list[RankedMessage]:
         """Return the best statements that may be shown, each after the later ones that may change it.
 
-        If the `matches` fill the `budget`, only those are checked that may fit the reserve. A budget of 0 is unknown.
+        If `matches` fills the `budget`, only statements that could fit the reserve are checked. A budget of 0 means
+        unknown.
         """
         is_crowded = budget > 0 and not may_leave_room(matches, budget)
         for attempt in range(_ROUNDS):
@@ -139,7 +141,7 @@ class StatementRanking:
             if is_crowded:
                 self._groups = self._select_short(_RESERVES * WEIGHTS.statement_reserve * budget)
 
-            # From the third round on, reading ahead keeps the rounds few.
+            # From the third round on, read ahead to reduce the number of rounds.
             ahead = self._ranked[: self._count << (attempt - 1)] if attempt > 1 else []
             await self._read(list(dict.fromkeys(chain(ahead, *self._groups))))
             if self._is_left[list(chain(*self._groups))].all():
@@ -147,7 +149,7 @@ class StatementRanking:
         return self._list_hits()
 
     def _list_hits(self) -> list[RankedMessage]:
-        """Return the groups' rows. `only_with` keeps a statement out of a context that lacks its later changes."""
+        """Return the groups as hits. `only_with` prevents a statement from appearing without its later changes."""
         hits: dict[str, RankedMessage] = {}
         for rank, group in enumerate(self._groups):
             later_ids: tuple[str, ...] = ()
@@ -164,7 +166,7 @@ class StatementRanking:
         self._groups = self._group_with_changes(np.array(self._ranked[: self._count], np.intp))
 
     def _select_short(self, tokens: float) -> list[list[int]]:
-        """Return the best groups whose statement may be short enough to displace a match, up to so many tokens."""
+        """Return the best groups that may be short enough to displace a match, up to `tokens` in total."""
         groups = []
         for group in self._groups:
             # A group is newest first, so its last member is the statement that was chosen.
@@ -176,25 +178,25 @@ class StatementRanking:
         return groups
 
     def _rank(self) -> list[int]:
-        """Return the numbers of the best statements. Of equal texts, only the newest counts."""
+        """Return the statement numbers, best first, keeping only the newest of any duplicates."""
         numbers = np.flatnonzero(self._is_left)
         numbers = numbers[choose_among_copies(self._table.text_number[self._places[numbers]], numbers)]
         return list(numbers[select_top(self._scores[numbers], len(numbers))].tolist())
 
     def _group_with_changes(self, best: Places) -> list[list[int]]:
-        """Group each with the later statement that most clearly changes it, and the newest that may. Newest first."""
-        # Each array has a row for each of the best, and a column for each statement.
+        """Group each statement with its clearest later change and its newest possible change, newest first."""
+        # These arrays have one row per entry in `best`, and one column per statement.
         numbers = np.arange(len(self._places))
         is_later_alike = (numbers > best[:, None]) & (self._main_kinds == self._main_kinds[best, None]) & self._is_left
         shared_kind = np.minimum(self._kind_values, self._kind_values[best, None]) * is_later_alike
         changes = shared_kind * self._change
         clearest = changes.max(axis=1, initial=WEIGHTS.least_change, keepdims=True)
 
-        # "I live in Rome" has no word of change, but is surely of the same kind as an earlier home.
+        # "I live in Rome" does not mention a change, but is clearly the same kind of fact as an earlier address.
         may_change = (shared_kind >= WEIGHTS.sure_kind) & self._in_first_person
         may_change |= changes >= np.maximum(clearest * WEIGHTS.rival_change, WEIGHTS.least_change)
 
-        # Without such a change, a statement gets its own number.
+        # A statement without a later change maps to itself.
         newest_change = np.where(may_change, numbers, best[:, None]).max(axis=1)
         clearest_change = np.where(changes == clearest, numbers, best[:, None]).max(axis=1)
         groups = np.column_stack([newest_change, clearest_change, best]).tolist()
@@ -223,11 +225,11 @@ class StatementRanking:
                 self._is_left[number] = bool(self._shown[number])
 
     def _add_question(self, number: int, statement: MessageRow, rows: Rows) -> list[MessageRow]:
-        """Return a statement after its question if it needs that; nothing if that question may not be shown."""
+        """Return a statement, preceded by its question if needed. Return nothing if that question cannot be shown."""
         previous = self._history.find_question(self._places[number])
         if self._in_first_person[number] or previous == NONE or not self._table.asks[previous]:
             return [statement]
 
         question = rows[previous]
-        asked = cut_question(question["content"]) if question else ""  # "In Porto." alone may be about anybody.
+        asked = cut_question(question["content"]) if question else ""  # "In Porto." is ambiguous on its own.
         return [{**question, "content": asked}, statement] if question and asked else []

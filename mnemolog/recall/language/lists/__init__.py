@@ -1,6 +1,6 @@
-"""The words for small talk, times and questions without a subject, as data.
+"""Word lists for recognising small talk, times and general questions.
 
-To add a language, write a `Language` in a module of its own and add it to `LANGUAGES`.
+To add a language, define a `Language` in a new module and add it to `LANGUAGES`.
 """
 
 from mnemolog.recall.language.lists.chinese import CHINESE
@@ -25,8 +25,7 @@ __all__ = [
 
 LANGUAGES = (ENGLISH, GERMAN, SPANISH, FRENCH, CHINESE, JAPANESE, KOREAN)
 
-# Of some further languages, only the commonest small talk is known: Italian, Portuguese, Dutch, Polish, Turkish and
-# Russian, a line for each.
+# Basic small talk in Italian, Portuguese, Dutch, Polish, Turkish and Russian, one language per line.
 OTHER_GREETINGS = """buongiorno buonasera buonanotte arrivederci come_stai
     olá oi bom_dia boa_tarde boa_noite tchau tudo_bem
     hoi goedemorgen goedemiddag goedenavond doei tot_ziens

@@ -1,4 +1,4 @@
-"""The words and patterns of Chinese."""
+"""Chinese word lists and patterns."""
 
 from mnemolog.recall.language.lists.language import Language
 

@@ -1,4 +1,4 @@
-"""The words and patterns of English."""
+"""English word lists and patterns."""
 
 from mnemolog.recall.language.lists.language import Language
 
@@ -57,7 +57,7 @@ ENGLISH = Language(
         r"<day>(?:st|nd|rd|th)?\.? (?:of )?<month>(?:\.?,? ?<year>)?",
         r"<month>\.? (?:the )?<day>(?:st|nd|rd|th)?(?:,? ?<year>)?",
         r"<month>\.?,? (?:of )?<year>",
-        r"(?:in|during|early|late|mid|last|of)[ -]<month>",  # Alone, "May" and "June" are often no months.
+        r"(?:in|during|early|late|mid|last|of)[ -]<month>",  # On their own, "May" and "June" are often not months.
         r"(?:in|during) <year>",
     ),
     times={

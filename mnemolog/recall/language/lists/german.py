@@ -1,4 +1,4 @@
-"""The words and patterns of German."""
+"""German word lists and patterns."""
 
 from mnemolog.recall.language.lists.language import Language
 

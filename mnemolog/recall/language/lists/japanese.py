@@ -1,9 +1,9 @@
-"""The words and patterns of Japanese."""
+"""Japanese word lists and patterns."""
 
 from mnemolog.recall.language.lists.language import Language
 
 _HIRAGANA = " ".join(map(chr, range(ord("ぁ"), ord("ゖ") + 1)))
-"""Particles and endings are written in hiragana, and a subject seldom is."""
+"""Hiragana is used for particles and endings, but rarely for topic words."""
 
 JAPANESE = Language(
     spaced=False,

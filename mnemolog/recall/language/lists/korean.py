@@ -1,10 +1,10 @@
-"""The words and patterns of Korean."""
+"""Korean word lists and patterns."""
 
 from mnemolog.recall.language.lists.language import Language
 
 _WORD_START = "(?<![가-힣])"
 
-# Endings are written onto their stems, so the lists have both as phrases of syllables.
+# Korean attaches endings to stems, so both are listed as sequences of syllables.
 KOREAN = Language(
     spaced=False,
     greetings="""안녕 안녕히_가 안녕히_계 안녕히_주무 하이 여보세요 반가워 반갑 처음_뵙겠 좋은_아침 좋은_하루 좋은_밤

@@ -1,7 +1,7 @@
-"""The form in which a language's words and patterns are written.
+"""The format of a language's word lists and patterns.
 
-Lists are separated by spaces, and `_` stands for a space within a phrase. Case and accents are ignored. Patterns are
-regular expressions in lower case. Those of times have the placeholders `<count>`, `<unit>`, `<weekday>`, `<day>`,
+Entries are separated by spaces, and `_` represents a space within a phrase. Case and accents are ignored. Patterns are
+lowercase regular expressions. Time patterns can use the placeholders `<count>`, `<unit>`, `<weekday>`, `<day>`,
 `<month>`, `<number>` (of a month) and `<year>`.
 """
 
@@ -15,28 +15,28 @@ class Language:
     """The word lists and patterns that recall uses for one language."""
 
     spaced: bool = True
-    """Whether spaces separate its words."""
+    """Whether words are separated by spaces."""
     greetings: str
     """Greetings and farewells."""
     thanks: str
     acknowledgements: str
     fillers: str
-    """Words that may stand in small talk, and that name no subject."""
+    """Filler words that can appear in small talk and carry no topic."""
     function_words: str
-    """Further words that name no subject, but turn small talk into a request."""
+    """Other words that carry no topic, but turn small talk into a request."""
     first_person: str
-    """Words by which people speak of themselves."""
+    """First-person words, such as "I" and "my"."""
     talking: str
-    """Words for the conversation itself: "What did we discuss?" names no subject."""
+    """Words that refer to the conversation itself, as in "What did we discuss?"."""
     past: str
-    """Further words that name no subject, and show that a question looks back."""
+    """Words that carry no topic, but show that a question is about the past."""
     since: str
-    """Words that make a time last until now."""
+    """Words such as "since", which extend a period to the present."""
     between: str
-    """Words that make two times the ends of one period."""
+    """Words such as "between", which join two times into one period."""
 
     counts: str
-    """The numbers from one on. Here and in the next three lists, `/` separates the forms of one entry."""
+    """Number words, starting at one. In this and the next three lists, `/` separates alternative forms."""
     units: str
     """Day, week, month, year, weekend."""
     weekdays: str
@@ -44,26 +44,26 @@ class Language:
     dates: tuple[str, ...]
     """The patterns of dates, most specific first."""
     times: dict[str, str]
-    """A pattern for each kind of relative time that `dates.py` knows. They are tried in this order."""
+    """A pattern for each kind of relative time in `dates.py`, tried in order."""
     coming: dict[str, str]
-    """A pattern for each kind of coming day that `days.py` knows. They are tried in this order."""
+    """A pattern for each kind of future day in `days.py`, tried in order."""
     coming_words: str
-    """Words by which the index finds a text with such a pattern, apart from weekdays and the numbers of dates."""
+    """Index keywords for finding texts that may match `coming`, apart from weekdays and day numbers."""
 
-    # The following patterns are matched against words without punctuation, separated by spaces if the language has any.
+    # These patterns are matched against text without punctuation. Words are separated by spaces if `spaced` is true.
     recalling: str
-    """Further words that name no subject in a question about the person or about all earlier talk."""
+    """Extra words to ignore in general questions about the user or past conversations."""
     about_person: str
-    """A pattern for questions such as "What do you know about me?". `<verb>` takes up to two unknown words."""
+    """A pattern for questions such as "What do you know about me?". `<verb>` matches up to two unknown words."""
     about_talk: str
     """A pattern for questions such as "What have we talked about?"."""
     about_plans: str
     """A pattern for questions such as "What do I have to do?", from which the day has been removed."""
     about_own_fact: str = ""
-    """A pattern for a whole question such as "Where do I live?", which asks for a fact and tells none."""
+    """A pattern for a whole question such as "Where do I live?", which asks for a fact without stating one."""
     about_answer: str = ""
-    """A pattern for "What did you recommend?". Each sentence is a line, which ends with " ?" if it is a question."""
+    """A pattern for "What did you recommend?". It sees one sentence per line, and questions end with " ?"."""
     asking_again: str = ""
-    """Further words that name no subject in such a question."""
+    """Extra words to ignore in questions about an earlier answer."""
     requests: str = ""
     """A pattern for questions and requests, in a language that marks them by words rather than by a question mark."""
