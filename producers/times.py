@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, date, datetime
 from typing import Any
 
+from mnemolog.arguments import convert_time
 from mnemolog.domain.values.times import is_timestamp, to_text
 
 Time = datetime | date | str | int
@@ -17,8 +17,7 @@ _TIME_FIELDS = ("created", "expires", "created_at", "through")
 def format_time(time: object) -> object:
     """Return a `Time` as text. Any other value is returned unchanged, for validation to reject."""
     if isinstance(time, datetime):
-        with suppress(OverflowError, ValueError, OSError):  # at the limits of the calendar
-            return time.astimezone(UTC).isoformat()
+        return convert_time(time, UTC).isoformat()
     if isinstance(time, date):
         return time.isoformat()
     return to_text(time) if is_timestamp(time) else time

@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.time_input import check_time, explain_mistake
 
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
 _DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
@@ -67,8 +68,10 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"(19|20)\d\d(\d{4}(\d{6})?)?", text):
         return _parse_number(float(text.replace(",", ".")))
     if not text.isdigit():
+        if explain_mistake(text):  # dateutil would misread these, too.
+            raise ValueError(text)
         with suppress(ValueError):
-            return datetime.fromisoformat(text)
+            return datetime.fromisoformat(check_time(text))
     from dateutil.parser import parse
 
     text, day_first = _settle_order(_OFFSET.sub("", text), day_first=day_first)

@@ -38,7 +38,7 @@ EARLIER_MESSAGES = 50
 
 def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
     """Return the search for the turn of a context request. Raises ServiceError for an invalid range or filter."""
-    since, until = resolve_range(request.since, request.until, now.tzinfo)
+    since, until = resolve_range(request.since, request.until, now.tzinfo, request.timezone)
     return MessageQuestion(
         keep_ends(strip_machinery(request.query), MAX_QUERY_CHARACTERS),
         limit=min(max(request.budget // _LINE_TOKENS, _MIN_CANDIDATES), _MAX_CANDIDATES),
