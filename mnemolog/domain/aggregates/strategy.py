@@ -125,18 +125,18 @@ def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[st
     return tuple(sorted(due_types - set(state.fired)))
 
 
-def deadline(state: SessionState, kind: str) -> tuple[int, bool] | None:
-    """Return when (µs) the next timer of a type is due, and whether a new event postpones it; None without timers.
+def deadline(state: SessionState, kind: str) -> int:
+    """Return when (µs) the next timer of a type is due, or 0 if there is no such timer.
 
     The deadline comes from the current trigger: `ttl` after the creation, or `idle` after the last event.
     """
     anchors = {"ttl": state.created, "idle": max(state.last_event, state.created)}
     timers = [
-        (anchors[strategy.trigger] + strategy.limit * SECOND, strategy.trigger == "idle")
+        anchors[strategy.trigger] + strategy.limit * SECOND
         for strategy in state.strategies
         if strategy.type == kind and strategy.trigger in anchors
     ]
-    return min(timers, default=None)
+    return min(timers, default=0)
 
 
 def is_hiding(state: SessionState, kind: str) -> bool:
