@@ -1,11 +1,9 @@
 """Power loss on the embedded log: what was written and not yet forced to disk is dropped, or half of it.
 
-Played on the real log, snapshot and views in one SQLite file. While commands are decided, the length of the
-write-ahead log is noted each time that a commit has returned: up to there all has been forced to disk. At random
-moments the files are copied as they stand, and beyond that length the copy's write-ahead log is cut at an arbitrary
-byte, or its blocks of 512 bytes are each kept, zeroed or filled with something else, as a disk without power may leave
-them. Where the log was just folded into the file, which is forced later, each page of the copied file is the new one or
-the one before.
+Played on the real log, snapshot and views in one SQLite file. SQLite's flushes of the write-ahead log are recorded.
+At random moments the files are copied. Beyond the last flush, the copy's write-ahead log is cut at an arbitrary byte,
+or its blocks of 512 bytes are each kept, zeroed or overwritten, as a disk without power may leave them. If a checkpoint
+has just run, each page of the copied database file is either the new one or the old one.
 
 Afterwards: every committed fact and outcome is there to the byte, nothing of a later one is there by half, and the
 sequencer goes on.
@@ -36,6 +34,7 @@ from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from tests.support.crashes.disk import Flushes, record_flushes
 from tests.support.simulation import invariants
 
 pytestmark = pytest.mark.system
@@ -43,7 +42,6 @@ pytestmark = pytest.mark.system
 MOMENTS = 10
 PAGE = 4_096
 BLOCK = 512
-FULL = 2
 HEAD, FRAME_HEAD = 32, 24
 """Bytes of the write-ahead log's own head, and of the head of each page in it."""
 
@@ -68,8 +66,6 @@ class Machine:
     def __init__(self, folder: FolderFiles) -> None:
         """Open the folder."""
         self.log = folder.log()
-        (forcing,) = self.log._durable.execute("PRAGMA synchronous").fetchone()
-        assert forcing == FULL, "a commit is not forced to disk"
         self.store = SqliteStore(folder.connection)
         self._state = folder.connection()
         self.sequencing = SequencerLoop(self.log, lambda: SqliteSnapshot(self._state, Rules()), Rules())
@@ -109,9 +105,8 @@ def command(dice: random.Random) -> CommandRecord:
     return encode_command(Envelope(identifier, "acme", "test", slot, dice.randbytes(32), add_memory))
 
 
-def measured(data: Path) -> Forced:
-    """Return the salts of a folder's write-ahead log, and where the pages end that bear them."""
-    raw = (data / "mnemolog.db-wal").read_bytes()
+def measure_wal(raw: bytes) -> Forced:
+    """Return the salts of a write-ahead log, and the end of the pages that have these salts."""
     end = HEAD
     while raw[end + 8 : end + 16] == raw[16:24] and end + FRAME_HEAD + PAGE <= len(raw):
         end += FRAME_HEAD + PAGE
@@ -132,24 +127,22 @@ def lose(dice: random.Random, copy: Path, forced: int) -> None:
     (copy / "mnemolog.db-shm").unlink(missing_ok=True)  # memory, not disk
 
 
-def fold_in(data: Path) -> Forced:
-    """Fold the log into the file: before, SQLite forces all of the log to disk."""
+def fold_in(data: Path) -> None:
+    """Checkpoint the write-ahead log into the database file."""
     with closing(sqlite3.connect(data / "mnemolog.db")) as database:
         database.execute("PRAGMA wal_checkpoint(PASSIVE)")
-    return measured(data)
 
 
-def folded_by_half(dice: random.Random, data: Path, copy: Path) -> Forced:
+def folded_by_half(dice: random.Random, data: Path, copy: Path) -> None:
     """Fold the log in; in the copy, some pages of the file are still those from before."""
     before = (copy / "mnemolog.db").read_bytes()
-    forced = fold_in(data)
+    fold_in(data)
     copied(data, copy)
     after = bytearray((copy / "mnemolog.db").read_bytes())
     for at in range(0, len(before), PAGE):
         if dice.random() < 0.5:
             after[at : at + PAGE] = before[at : at + PAGE]
     (copy / "mnemolog.db").write_bytes(after)
-    return forced
 
 
 def copied(data: Path, copy: Path) -> None:
@@ -163,22 +156,23 @@ def test_guarantee_9_power_loss_takes_nothing_that_was_forced_to_disk(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Facts and outcomes of every commit that has returned; the rest is whole or not there, and the work goes on."""
-    # The test itself checkpoints the log, so that it knows what was forced to disk.
+    # The test itself checkpoints the log, so that it can interrupt a checkpoint.
     monkeypatch.setattr(sqlite, "_CHECKPOINT_AT_PAGES", 0)
-    asyncio.run(story(random.Random(seed), tmp_path / "data", tmp_path / "copy"))
+    with record_flushes(tmp_path) as flushes:
+        asyncio.run(story(random.Random(seed), tmp_path / "data", tmp_path / "copy", flushes))
 
 
-async def story(dice: random.Random, data: Path, copy: Path) -> None:
+async def story(dice: random.Random, data: Path, copy: Path, flushes: Flushes) -> None:
     """Work, and lose power at ten moments, each in a copy."""
     machine = Machine(FolderFiles(data))
     await machine.sequencing.start()
-    promised, forced = Committed([], []), Forced(b"", HEAD)
+    promised = Committed([], [])
     commit = machine.log.commit
 
     async def noted(partition: int, transaction: Transaction) -> int:
-        nonlocal promised, forced
+        nonlocal promised
         end = await commit(partition, transaction)
-        promised, forced = Committed(*await machine.said()), measured(data)
+        promised = Committed(*await machine.said())
         return end
 
     machine.log.commit = noted  # type: ignore[method-assign]
@@ -186,12 +180,13 @@ async def story(dice: random.Random, data: Path, copy: Path) -> None:
         for _ in range(dice.randint(1, 8)):
             await machine.work(dice)
             if dice.random() < 0.2:
-                forced = fold_in(data)
+                fold_in(data)
         copied(data, copy)
         if dice.random() < 0.4:
-            forced = folded_by_half(dice, data, copy)
-        begun_anew = measured(copy).salts != forced.salts  # with a head that SQLite forces to disk first
-        lose(dice, copy, HEAD if begun_anew else forced.length)
+            folded_by_half(dice, data, copy)
+        forced = measure_wal(flushes.read(data / "mnemolog.db-wal"))
+        assert forced.salts == measure_wal((copy / "mnemolog.db-wal").read_bytes()).salts
+        lose(dice, copy, forced.length)
         await judge(dice, copy, promised)
     await machine.close()
 

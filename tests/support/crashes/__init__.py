@@ -1,0 +1,1 @@
+"""Helpers that stop work between any two of its steps."""

@@ -1,0 +1,189 @@
+"""The views match their checkpoint whenever a projector or a rebuild is interrupted, and are completed afterwards."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
+
+import pytest
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import CONTROL_KEY
+from mnemolog.projections.projector import Projector
+from mnemolog.projections.rebuild import Rebuild, drop_leftovers
+from mnemolog.projections.redis_store import client
+from mnemolog.projections.redis_store.client import Link
+from mnemolog.projections.redis_store.plan import name_release
+from mnemolog.projections.redis_store.store import RedisStore
+from tests.support import sample_commands
+from tests.support.crashes.calls import ERRORS, Killed, each_crash
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.store import MemoryStore
+from tests.support.pipeline import Pipeline
+from tests.support.redis_stores import Corner
+from tests.support.simulation import invariants
+from tests.support.simulation.faults import frozen
+from tests.support.store_comparison import same_store
+
+pytestmark = pytest.mark.unit
+
+BATCH = 4
+"""Facts in a batch: as many as the largest command has, so that the limit falls inside several commands."""
+
+
+def make_history(text="tea", partitions=1):
+    pipeline = Pipeline(partitions)
+    memory = pipeline.say(sample_commands.add_memory(text))
+    for user in ("ann", "bob", "cy"):
+        pipeline.say(sample_commands.add_messages(text, "hello", invoker=user))
+    pipeline.say(sample_commands.add_event(text, count=2), sample_commands.delete_memory(memory))
+    pipeline.project()
+    return pipeline
+
+
+async def project(projector):
+    while await projector.step():
+        pass
+
+
+async def check_prefix(store, records):
+    """Expect the views of exactly the commands before the checkpoint."""
+    checkpoint = await store.checkpoint(0)
+    applied = [record for record in records if checkpoint and record.offset < checkpoint.offset]
+    invariants.whole_commands(applied)
+    assert invariants.dump(store) == invariants.dump(await invariants.rebuilt(frozen(applied)))
+
+
+@pytest.mark.parametrize("error", ERRORS)
+def test_guarantee_6_a_projector_applies_whole_commands_with_their_checkpoint(error):
+    history = make_history()
+    records = history.facts()
+    for crash in each_crash(MemoryLog, MemoryStore, error=error):
+        store = MemoryStore()
+        projector = Projector(history.log, store, batch_size=BATCH)
+        with crash:
+            asyncio.run(project(projector))
+        asyncio.run(check_prefix(store, records))
+
+        asyncio.run(project(Projector(history.log, store) if error is Killed else projector))
+        assert invariants.dump(store) == invariants.dump(history.store)
+
+
+@pytest.mark.parametrize("lost", ["views", "facts"])
+def test_guarantee_6_a_projector_notices_what_was_lost_during_an_outage(lost):
+    """After losing its facts, the log grows beyond the checkpoint again, so its length alone shows nothing."""
+    for crash in each_crash(MemoryLog, MemoryStore, error=Unavailable):
+        history, store = make_history(), MemoryStore()
+        projector = Projector(history.log, store, batch_size=BATCH)
+        with crash:
+            asyncio.run(project(projector))
+        if not crash.place:
+            break
+
+        if lost == "views":
+            asyncio.run(store.discard(0))
+        else:
+            other = Pipeline()
+            other.say(*(sample_commands.add_memory(f"coffee {number}") for number in range(20)))
+            history.log._partitions = other.log._partitions
+        asyncio.run(project(projector))
+        assert invariants.dump(store) == invariants.dump(asyncio.run(invariants.rebuilt(history.log)))
+
+
+# ---- Redis: each request that writes is a step ----
+
+
+def is_write(_link, *commands):
+    return any(command[0] in {"EXEC", "SET", "UNLINK", "DEL", "RENAME"} for command in commands)
+
+
+def each_redis_crash():
+    return each_crash((Link, "ask"), only=is_write)
+
+
+@asynccontextmanager
+async def open_corner():
+    corner = Corner()
+    try:
+        yield corner
+    finally:
+        await corner.clear()
+        await corner.close()
+
+
+def test_guarantee_6_redis_stores_each_batch_with_its_checkpoint():
+    history = make_history()
+    records = history.facts()
+    first_erasure = next(r.offset for r in records if r.key != CONTROL_KEY and ".erased." in r.headers["ce_type"])
+
+    async def run(crash):
+        async with open_corner() as corner:
+            request_rewrite = AsyncMock()
+            store = RedisStore(client.connect(corner.url), app=corner.app, dropping=request_rewrite)
+            with crash:
+                await project(Projector(history.log, store, batch_size=BATCH))
+            await store.close()
+
+            store = corner.store()
+            if checkpoint := await store.checkpoint(0):
+                applied = frozen([record for record in records if record.offset < checkpoint.offset])
+                await same_store(corner, store, await invariants.rebuilt(applied), 1)
+                # Without this request, the erased row would stay in Redis' files.
+                assert request_rewrite.called or checkpoint.offset <= first_erasure
+            else:
+                assert not await corner.keys()
+
+            await project(Projector(history.log, store))
+            await same_store(corner, store, history.store, 1)
+
+    for crash in each_redis_crash():
+        asyncio.run(run(crash))
+
+
+def test_guarantee_6_views_of_a_lost_log_are_replaced_in_redis_after_a_kill_at_any_step():
+    lost, history = make_history("coffee"), Pipeline()
+    history.say(*(sample_commands.add_memory(f"tea {number}") for number in range(2)))
+    history.project()
+
+    async def run(crash):
+        async with open_corner() as corner:
+            await project(Projector(lost.log, corner.store()))
+            with crash:
+                await project(Projector(history.log, corner.store()))
+            store = corner.store()
+            await project(Projector(history.log, store))
+            await same_store(corner, store, history.store, 1)
+
+    for crash in each_redis_crash():
+        asyncio.run(run(crash))
+
+
+@pytest.mark.parametrize("recovery", ["another rebuild", "the worker's cleanup"])
+def test_guarantee_6_a_rebuild_that_is_killed_at_any_step_harms_no_reader_and_leaves_no_copy(recovery):
+    """A forgotten version would keep its rows for ever, because no erasure reaches it."""
+    history = make_history(partitions=2)
+    assert len(history.store.all_rows) == 2
+
+    async def check_reads(store):
+        for partition, rows in history.store.all_rows.items():
+            assert await store.rows(partition, list(rows)) == list(rows.values())
+
+    async def run(crash):
+        async with open_corner() as corner:
+            reader, versions = corner.store(), corner.versions()
+            for partition in range(2):
+                await project(Projector(history.log, reader, partition))
+            with crash:
+                await Rebuild(history.log, corner.versions(), corner.store, 2).run()
+            await check_reads(reader)
+            await check_reads(corner.store())
+
+            await corner.wire().ask(("UNLINK", f"{name_release(corner.app)}:rebuild"))  # The lease expires.
+            is_half_moved = await versions.find_successor(0, await versions.live()) is not None
+            if recovery == "another rebuild" or is_half_moved:
+                assert (await Rebuild(history.log, versions, corner.store, 2).run()).flipped
+            await drop_leftovers(versions, range(2))
+            await check_reads(reader)
+            assert await corner.keys() == await corner.keys(await versions.live())
+
+    for crash in each_redis_crash():
+        asyncio.run(run(crash))

@@ -1,0 +1,109 @@
+"""Each inbox record takes effect once and in order, wherever the router is interrupted."""
+
+import asyncio
+import json
+from contextlib import closing
+from dataclasses import replace
+from itertools import count
+from unittest.mock import AsyncMock, patch
+
+import pytest
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka.errors import KafkaError
+from kafka import KafkaProducer
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.workers.inbox.offsets import forwarded_offsets
+from tests.support.crashes.calls import each_crash
+from tests.support.publishing import inbox_event
+from tests.support.system.routers import start_router
+from tests.support.system.sequencers import RULES, Sequencers
+
+pytestmark = pytest.mark.unit
+
+USERS = [
+    next(user for user in map(str, count()) if partition_of(slot_of("acme", "assistant", user), 2) == partition)
+    for partition in range(2)
+]
+"""One user in each partition of the command topic."""
+
+
+class Inbox:
+    """Partition 0 of an inbox, and what has been published to it."""
+
+    def __init__(self, cluster, producer):
+        self._cluster = cluster
+        self._producer = producer
+        self._rounds = 0
+        self._unreadable = set()
+        self._end = 0
+
+    def publish(self):
+        """Publish an event for each user, and an unreadable record."""
+        events = [inbox_event(f"{user} {self._rounds}", user=user, text=str(self._rounds)) for user in USERS]
+        sent = [
+            self._producer.send(self._cluster.topic(INBOX), value, b"key", partition=0) for value in (*events, b"{")
+        ]
+        offset = sent[-1].get(60).offset
+        self._unreadable.add(f"{INBOX}@0@{offset}")
+        self._rounds += 1
+        self._end = offset + 1
+
+    async def forward(self):
+        async with start_router(self._cluster) as router:
+            while router.position < self._end:
+                await router.step()
+
+    async def check(self, folder):
+        """Without an idempotency window, only the inbox positions can show the sequencers a duplicate."""
+        async with Sequencers(self._cluster, folder, replace(RULES, window_time=0)) as sequencers:
+            await sequencers.drain()
+            facts = [json.loads(fact.value)["body"] for fact in await sequencers.facts() if "ce_type" in fact.headers]
+            assert self._unreadable <= await sequencers.log.find_dead_letters(0)
+        for user in USERS:
+            assert [int(fact["content"]) for fact in facts if fact["invoker"] == user] == list(range(self._rounds))
+        assert (await forwarded_offsets(self._cluster))[0] == self._end
+
+
+@pytest.fixture
+def inbox(kafka):
+    cluster = kafka.topics(2)
+    with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
+        yield Inbox(cluster, producer)
+
+
+def test_guarantee_2_a_router_that_is_killed_at_any_step_loses_and_doubles_nothing(inbox, tmp_path):
+    for crash in each_crash((AIOKafkaProducer, "send", "send_batch"), (AIOKafkaConsumer, "commit"), only=is_forwarding):
+        inbox.publish()
+        with crash:
+            asyncio.run(inbox.forward())
+        asyncio.run(inbox.forward())
+    asyncio.run(inbox.check(tmp_path))
+
+
+def is_forwarding(_client, *arguments):
+    """Leave out the notices of a router's position, which it sends in each start while no sequencer runs."""
+    return not any(isinstance(argument, bytes) and b'"cutoff"' in argument for argument in arguments)
+
+
+def fail_delivery(number):
+    """Patch the client to accept a record, and to report only later that its delivery has failed."""
+    send, numbers = AIOKafkaProducer.send, count()
+
+    async def send_or_fail(producer, *arguments, **options):
+        if is_forwarding(producer, *arguments) and next(numbers) == number:
+            return asyncio.ensure_future(AsyncMock(side_effect=KafkaError("not delivered"))())
+        return await send(producer, *arguments, **options)
+
+    return patch.object(AIOKafkaProducer, "send", send_or_fail)
+
+
+def test_guarantee_9_a_router_commits_no_offset_whose_records_the_broker_has_not_acknowledged(inbox, tmp_path):
+    for number in range(len(USERS) + 1):
+        inbox.publish()
+        with fail_delivery(number), pytest.raises(Unavailable):
+            asyncio.run(inbox.forward())
+        asyncio.run(inbox.forward())
+    asyncio.run(inbox.check(tmp_path))
