@@ -9,8 +9,10 @@ import json
 import pytest
 
 from mnemolog.domain.catalogue import FACTS
+from mnemolog.domain.codec import decode_fact
 from tests.golden import make_folds
 from tests.golden.make_folds import FOLDS, digest_fold, fold_state, fold_views, name_version, read_logs
+from tests.support.view_operations import list_unreached_operations
 
 pytestmark = pytest.mark.unit
 RECORD = "run `python -m tests.golden.make_folds`"
@@ -32,7 +34,13 @@ def test_the_logs_have_every_type_of_fact(logs):
     assert {record.headers["ce_type"] for records in logs.values() for record in records} == FACTS.keys()
 
 
-def test_the_views_change_only_with_their_version(logs):
+def test_guarantee_6_the_logs_reach_every_operation_of_the_views(logs):
+    """The tests below, and those of tenants' isolation, check only what these logs reach."""
+    facts = [decode_fact(record) for records in logs.values() for record in records]
+    assert not list_unreached_operations(facts), "add a log that reaches these lines; see tests/golden/make_folds.py"
+
+
+def test_guarantee_6_the_views_change_only_with_their_version(logs):
     assert not list_changed(fold_views, logs), f"raise VERSION in projections/views/__init__.py, and {RECORD}"
 
 
