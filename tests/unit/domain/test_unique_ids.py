@@ -102,17 +102,21 @@ TWIN = next(f"bot-{n}" for n in range(100_000) if slot_of("acme", f"bot-{n}", "a
     ],
     ids=["sessions", "memories", "groups", "messages of two owners"],
 )
+@pytest.mark.parametrize("facts_per_round", [1, 100])
 def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_ends(
-    one: Callable[[Story], Command], other: Callable[[Story], Command]
+    one: Callable[[Story], Command], other: Callable[[Story], Command], facts_per_round: int
 ) -> None:
     """Nothing is left of it, and no erasure that takes nothing is written again and again."""
     story = given(create_space(), add_memory(), add_memory(agent=TWIN), rules=BEFORE)
     assert doubled(story, one(story), other(story)).facts
     story.rules = Rules()
+    # These come after the stale index rows that the duplicates leave, and a small round may see only stale rows.
+    for later in (create_session(story.id("space")), add_memory(), add_memory(agent=TWIN)):
+        assert story.when(later).facts
     for erasure in (erase("space", story.id("space")), erase_owner(), erase_owner(agent=TWIN)):
         assert story.when(erasure).facts
-    for _ in range(3):
-        for record in proposals(story.state, bytes):
+    for _ in range(10):
+        for record in proposals(story.state, bytes, facts=facts_per_round):
             assert story.when(decode_command(record).command, by=ACTOR).facts
     assert not story.state.erasing
     took = [

@@ -192,3 +192,14 @@ def test_guarantee_8_a_foreign_tenant_executes_and_completes_nothing() -> None:
     story.refused(Reason.NOT_FOUND)
     story.when(complete_extraction(*where(story)), tenant="evil").refused(Reason.NOT_FOUND)
     story.when(complete_extraction(*where(story), user="u2")).refused(Reason.NOT_FOUND)
+
+
+@pytest.mark.parametrize("write", [append_events, lambda *ids: update_events(*ids, change(0, "corrected"))])
+def test_guarantee_4_an_extraction_cannot_hide_an_event_that_it_has_not_read(write) -> None:
+    story = session(strategy("extract_memories", eventCount=2))
+    read_through = story.when(append_events(*where(story), event(), event())).facts[1].time
+    (newer,) = story.when(write(*where(story))).facts
+
+    story.when(complete_extraction(*where(story), through=to_text(read_through))).refused(Reason.STALE_EVENT)
+    story.when(complete_extraction(*where(story), through=to_text(newer.time)))
+    story.then(ExtractionCompleted, SessionDeleted)

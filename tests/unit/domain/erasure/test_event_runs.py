@@ -50,3 +50,16 @@ def test_a_run_is_rejected_whole(story, monkeypatch):
     expire_run(story, 0, 4).refused(Reason.NOT_FOUND)
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 2)
     expire_run(story, 0, 1, 2).refused(Reason.TOO_LARGE)
+
+
+@pytest.mark.parametrize("target", [{"sequence": 0}, {"sequences": [0]}])
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_guarantee_7_an_expired_event_leaves_the_counters_of_its_session_once(target, is_hidden):
+    story = given(add_event(count=3))
+    tokens_each = story.body(story.stream("session")).tokens // 3
+    if is_hidden:
+        assert story.when(delete_event(story.id("space"), story.id("session"), 0)).facts
+    assert story.when(expire("session", story.id("session"), story.now + 500, **target)).facts
+
+    session = story.body(story.stream("session"))
+    assert (session.events, session.tokens) == (2, 2 * tokens_each)
