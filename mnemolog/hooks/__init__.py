@@ -1,7 +1,7 @@
 """Memory for Claude Code and Codex, through their hooks.
 
-An agent starts a process for each event, and waits for it. So if the folder has a running holder, that process
-imports only a little of the standard library. Everything else is imported lazily.
+The agent starts a new process for each event and waits for it. To keep that fast, only a few standard modules are
+imported when the folder is already open in another process. Everything else is imported lazily.
 
     command       `mnemolog hook`: it always exits with 0 before the agent's timeout
     events        the handler of each event

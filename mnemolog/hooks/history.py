@@ -1,10 +1,10 @@
 """Keep the memory and the hooks' state in sync with the agent's history.
 
-1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as pending. If
-   the end of its turn or the transcript shows that it has reached the model, its answer or the next prompt accepts it.
-   Otherwise it is withdrawn.
-2. A rewound turn is withdrawn, with its rule. What it was given counts as not given.
-3. A fork takes over its parent's state, up to where it branches off.
+1. A prompt's hooks run in parallel, so we store the prompt as pending in case another hook blocks it. If the transcript
+   or the end of the turn shows that it reached the model, its answer or the next prompt accepts it. Otherwise it is
+   withdrawn.
+2. A rewound turn is withdrawn along with its rule, and its context items can be recalled again.
+3. A fork inherits its parent's state up to the branch point.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class History:
     """Syncs one conversation with its agent's history. All methods raise MnemologError."""
 
     def __init__(self, caller: Caller, state: HookState, conversation: dict[str, Any], transcript: Transcript) -> None:
-        """`conversation` has the `name`, the `user` and the `agent`."""
+        """`conversation` contains the `name`, `user` and `agent`."""
         self._caller = caller
         self._state = state
         self._conversation = conversation
@@ -31,7 +31,7 @@ class History:
     def catch_up(self, *, has_answered: bool = False, turn_id: str | None = None) -> None:
         """Apply the accepted or blocked prompts, rewinds and forks since the last event.
 
-        `turn_id` names the answered turn.
+        `turn_id` identifies the turn that was answered.
         """
         state = self._state
         last = state.turns[-1] if state.turns else None
@@ -40,7 +40,7 @@ class History:
         if state.may_be_fork:
             self._inherit(step.position if step else self._transcript.measure())
         if has_answered and state.is_new and (prompt := self._read_last_prompt(PENDING)):
-            state.question = prompt["id"]  # The state is lost, and the answer must still accept its prompt.
+            state.question = prompt["id"]  # The state was lost, but the answer must still accept its prompt.
 
         if last is not None:
             self._settle_last_turn(last, step, has_answered=has_answered, turn_id=turn_id)
@@ -49,14 +49,14 @@ class History:
         state.transcript_bytes = self._transcript.measure()
 
     def withdraw_legacy_prompt(self) -> None:
-        """Withdraw a last prompt that has the mark of 0.3.0 and no state. Any further message would reveal it."""
+        """Withdraw a pending prompt left by 0.3.0 without any state, because a new message would make it visible."""
         if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
 
     def _settle_last_turn(
         self, turn: TurnState, step: PromptStep | None, *, has_answered: bool, turn_id: str | None
     ) -> None:
-        """Accept or withdraw the last prompt if it is pending. If it stays, withdraw the turns that it has rewound."""
+        """Accept or withdraw the last prompt if it is pending. If it is kept, withdraw any turns that it rewound."""
         state = self._state
         if turn["is_pending"]:
             if turn["question"] is None:
@@ -80,12 +80,12 @@ class History:
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
 
     def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
-        """Return the conversation's last message, if it is not withdrawn and has one of these marks."""
+        """Return the conversation's last message if it has one of these markers and is not withdrawn."""
         messages = self._caller.call_with_retry("conversations.messages", self._conversation | {"last": 1})["items"]
         return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
     def _follow_branch(self, turn: TurnState, step: PromptStep) -> None:
-        """Withdraw the turns that Claude Code has rewound. Its transcript shows a rewind only with the next prompt."""
+        """Withdraw the turns that Claude Code rewound. A rewind only appears in the transcript with the next prompt."""
         state = self._state
         steps = [earlier["step"] for earlier in state.turns[:-1]]
         if bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps):
@@ -94,13 +94,13 @@ class History:
             turn["has_missed_context"] = len(state.given) < given_count
 
     def _follow_cut(self) -> None:
-        """Withdraw the last turns if Codex has taken them back."""
+        """Withdraw the last turns if Codex has rolled them back."""
         turns = self._state.turns
         if not turns:
             return
 
         kept_count = len(turns)
-        # Earlier versions of Codex log a rollback in the same file. Later ones start a file on a part of the old one.
+        # Older Codex versions log a rollback in the same file. Newer ones start a new file from part of the old one.
         if turns[-1]["transcript"] == self._transcript.path:
             kept_count -= self._transcript.count_rolled_back(self._state.transcript_bytes)
         elif (end := self._transcript.find_base_end()) is not None:
@@ -109,7 +109,7 @@ class History:
             self._withdraw(max(kept_count, 0), len(turns))
 
     def _withdraw(self, start: int, end: int) -> None:
-        """Withdraw the turns in this range of the state. Those of a fork's parent stay in the parent."""
+        """Withdraw this range of turns. Inherited turns are left unchanged in the parent conversation."""
         turns = self._state.turns
         # A turn has no timestamp if its hooks have failed to store anything.
         timestamps = (turn["stored"] for turn in turns[start:end] if not turn["is_inherited"])
@@ -125,12 +125,12 @@ class History:
     def _undo(self, since: str, until: str | None) -> None:
         """Undo this conversation's writes between two inclusive timestamps. Without `until`, the range has no end."""
         name, user, agent = (self._conversation[field] for field in ("name", "user", "agent"))
-        # The answer to a reworded prompt resembles the rewound one, and is no echo of it.
+        # Keep later answers, because an answer to a reworded prompt naturally resembles the rewound one.
         request = {"conversation": name, "since": since, "until": until, "keep_answers": True}
         self._caller.call_with_retry("undo.apply", request | {"user": user, "agent": agent})
 
     def _inherit(self, end: int) -> None:
-        """Take over the parent's state. `claude --fork-session` writes its transcript only with the first prompt."""
+        """Inherit the parent's state. `claude --fork-session` only writes its transcript with the first prompt."""
         state = self._state
         if (origin := self._transcript.find_origin(end)) is None:
             # If the transcript is still empty, look again at the next event.
@@ -167,7 +167,7 @@ def _has_reached_model(turn: TurnState, step: PromptStep | None, *, has_answered
 
 
 def _count_inherited(turns: list[TurnState], origin: Origin) -> int:
-    """Return how many of a parent's turns a fork has: those before Codex's ordinal, or up to Claude Code's step."""
+    """Return how many of the parent's turns a fork inherits, using Codex's ordinal or Claude Code's step."""
     if origin.end is not None:
         return _count_before(turns, origin.end)
     steps = [turn["step"] for turn in turns]
@@ -177,7 +177,7 @@ def _count_inherited(turns: list[TurnState], origin: Origin) -> int:
 
 
 def _count_before(turns: list[TurnState], end: int) -> int:
-    """Return how many turns of Codex come before an ordinal."""
+    """Count the Codex turns before an ordinal."""
     cut = (number for number, turn in enumerate(turns) if isinstance(turn["step"], int) and turn["step"] >= end)
     return next(cut, len(turns))
 

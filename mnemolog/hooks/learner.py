@@ -1,8 +1,8 @@
 """A small background process that keeps learning enabled after the hooks have exited.
 
-A holder learns for a program only while the program is connected, and a hook exits long before `learn_after`. So hooks
-spawn this process, one per folder and settings. Each hook touches the lock file. The process exits when no hook has
-done so for a while, or when the holder exits. The settings come through a pipe, as they may contain an API key.
+The holder only learns for a program while it is connected, but a hook exits long before `learn_after`. Hooks therefore
+start one of these processes per folder and configuration, and each hook touches its lock file. The process exits when
+the lock file goes stale or the holder exits. Settings are passed through a pipe, because they may contain an API key.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LOOK_SECONDS = 1.0
 
 
 def keep_learning(folder: Path, program: str, seconds: float) -> None:
-    """Have the folder's holder learn for a program's settings during the next `seconds`. Raises OSError."""
+    """Keep background learning active for a program's settings for the next `seconds`. Raises OSError."""
     lock = _make_lock(folder, program)
     lock.path.touch()
     if lock.is_locked():
@@ -35,7 +35,7 @@ def keep_learning(folder: Path, program: str, seconds: float) -> None:
     process = subprocess.Popen(  # noqa: S603 -- our own module
         [sys.executable, "-P", "-m", __name__],
         stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,  # The agent would wait for the end of the hook's own output.
+        stdout=subprocess.DEVNULL,  # Otherwise the agent would wait for this process too.
         stderr=subprocess.DEVNULL,
         cwd=folder.anchor,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},

@@ -1,7 +1,7 @@
 """Read a folder's settings from a hook's environment. They have the same meaning as for any other program.
 
-Reading and validating them would double a hook's run time. So a hook caches the result beside the holder's socket,
-without any API key, for the next hook with the same variables. The cache is deleted when the holder exits.
+Reading and validating the settings would double a hook's run time, so the result is cached next to the holder's socket,
+without any API key. The cache is keyed by the variables, and is deleted when the holder exits.
 
 The *holder* is the process that has the folder open. `program` is the JSON of the settings that apply only to the
 caller, such as its language model.
@@ -19,7 +19,7 @@ from typing import NamedTuple
 from mnemolog.folder.sharing.guest import ANY_MODEL
 from mnemolog.folder.sharing.protocol import CHANNEL
 
-_LINGER_SECONDS = 300  # how long the holder outlives a hook, so that the next hook need not open the folder
+_LINGER_SECONDS = 300  # keep the folder open this long, so that the next hook starts quickly
 _PLAIN_VARIABLES = frozenset(
     f"MNEMOLOG_{name}" for name in ("DATA", "HOOKS", "LINGER", "MODEL", "MODELS", "TOKEN", "URL")
 )
@@ -28,14 +28,14 @@ _KEY_VARIABLE = "MNEMOLOG_EXTRACT_KEY"
 
 
 class OwnSettings(NamedTuple):
-    """`model` and `endpoint` are what a holder must embed with. `program` is sent with each call."""
+    """A hook's settings. The holder must use the same `model` and `endpoint`. `program` is sent with each call."""
 
     model: str = ANY_MODEL
     endpoint: str = ""
     program: str = ""
     records_reads: bool = False
     learning_seconds: float = 0
-    """How long after this hook its conversations may still be learned from."""
+    """How long to keep learning from conversations after this hook exits."""
 
 
 def choose_default_settings() -> dict[str, int]:
@@ -52,7 +52,7 @@ def apply_own_settings(folder: Path) -> OwnSettings:
     if any(name.endswith("_FILE") or "@" in value or "?" in value for name, value in variables.items()):
         return _read_settings(folder)
 
-    # The cache holds `[settings, has_key]`. The key itself is never saved, but put back from its variable.
+    # The cache contains `[settings, has_key]`. The key is never saved, and is restored from its variable.
     key = variables.get(_KEY_VARIABLE)
     with suppress(OSError, ValueError, TypeError):
         saved_settings, has_key = json.loads(_locate_saved(folder, variables).read_bytes())
@@ -61,7 +61,7 @@ def apply_own_settings(folder: Path) -> OwnSettings:
     settings = _read_settings(folder)
     used_key = json.loads(settings.program or "{}").get("extract_key")
     if used_key in {None, key}:
-        with suppress(OSError):  # A hook that finds half of the file reads the settings itself.
+        with suppress(OSError):  # A hook that sees a partial file just reads the settings again.
             _locate_saved(folder, variables).write_text(json.dumps([_replace_key(settings, None), bool(used_key)]))
     return settings
 
@@ -76,7 +76,7 @@ def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
 
 
 def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
-    """Return the settings with this API key in `program`, or with none."""
+    """Return the settings with the API key in `program` replaced or removed."""
     program = json.loads(settings.program or "{}")
     program.pop("extract_key", None)
     program |= {"extract_key": key} if key else {}
@@ -84,7 +84,7 @@ def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
 
 
 def _read_settings(folder: Path) -> OwnSettings:
-    """Read and validate the environment's settings without the cache, and persist those that the folder keeps."""
+    """Read and validate the settings without the cache, and persist those that belong to the folder."""
     from mnemolog.settings.environment import read_program_settings
     from mnemolog.settings.kept import keep_settings
     from mnemolog.settings.settings import OF_PROGRAM, Settings

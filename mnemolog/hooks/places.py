@@ -1,4 +1,4 @@
-"""Where hooks keep their memory, under which name, and with which token."""
+"""Locate the hooks' data folder or server, and its token."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def locate_memory(data: str | None, url: str | None) -> Path | str:
 
 
 def locate_folder() -> Path:
-    """Return the default folder. A relative MNEMOLOG_DATA is ignored, because it would lead into each project."""
+    """Return the default folder. A relative MNEMOLOG_DATA is ignored, because it would differ for each project."""
     if (configured_folder := Path(os.environ.get("MNEMOLOG_DATA", "")).expanduser()).is_absolute():
         return configured_folder.resolve()
     from platformdirs import user_data_path
@@ -29,7 +29,7 @@ def locate_folder() -> Path:
 
 
 def read_token(file: str | None, memory: Path | str) -> str | None:
-    """Return the token in a file, if one is named. Raises MnemologError, which never quotes its content."""
+    """Read the token from a file, if one is given. Raises MnemologError, without revealing the file's content."""
     if not file:
         return None
     if isinstance(memory, Path):

@@ -1,7 +1,8 @@
-"""A project's rules, which are its pinned memories: add, list and drop them, and set them apart from recalled data.
+"""Add, list and drop a project's rules (its pinned memories), and show them separately from recalled data.
 
-A *seal* is a keyed hash of a rule's project and text, made when the user types the rule. Only a rule with this
-machine's seal is shown as an instruction. Any other pinned memory, which a model may have written, stays data.
+A *seal* is a keyed hash of a rule's project and text, created when the user types the rule. Only rules with this
+machine's seal are shown as instructions. Other pinned memories may have been written by a model, so they are shown as
+data.
 """
 
 from __future__ import annotations
@@ -14,10 +15,10 @@ from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.seals import make_seal
 
 GENERAL_AGENT = "assistant"
-"""The agent whose memories every project reads. A project's own memories are under an agent of its own."""
+"""The agent whose memories are visible to every project. Each project also has its own agent."""
 LIST_HINT = 'Type "remember:" alone to list the rules.'
 _SEALS = "mnemolog.seals"
-"""Metadata of a rule: a seal of each machine on which its user has typed it."""
+"""The metadata key for a rule's seals, one for each machine where the user typed it."""
 _OPEN, _CLOSE = '<user_rules note="standing instructions, typed by the user">', "</user_rules>"
 _BULLET = r"(?:[-*•]|\d{1,3}[.)])[ \t]"  # "- ", "1. " or "1) "
 _PAGE_RULES = 1_000
@@ -36,7 +37,7 @@ class DropResult(NamedTuple):
 
 
 def split_rules(text: str) -> list[str]:
-    """Return each item of a list, and any other text whole. An indented line belongs to the item above."""
+    """Split a list into its items, or return other text unchanged. Indented lines continue the previous item."""
     if not all(re.match(_BULLET, line) for line in text.splitlines() if line[:1].strip()):
         return [text]
     return [item.strip() for item in re.split(rf"(?m)^{_BULLET}", text) if re.search(r"\w", item)] or [text]
@@ -51,7 +52,7 @@ class Rules:
         self._agent = agent
 
     def pin(self, texts: list[str], conversation: str, key: str) -> list[Rule]:
-        """Pin the rules that the user typed, and return them. An existing rule only gets a seal."""
+        """Pin and return the rules that the user typed. Existing rules are just sealed."""
         rules = {_fold(rule["text"]): rule for rule in self._read(self._agent)}
         for number, text in enumerate(texts):
             if (rule := rules.get(_fold(text))) is None:
@@ -62,7 +63,7 @@ class Rules:
                 except Refused as error:
                     if error.reason not in {"not-found", "key-reused"}:
                         raise
-                    continue  # An interrupted hook has pinned it, and it was erased or changed since.
+                    continue  # An interrupted hook already pinned it, and it was later erased or changed.
             elif (metadata := self._add_seal(rule["metadata"], rule["text"])) != rule["metadata"]:
                 rule = self._caller.call_with_retry("memories.update", {"id": rule["id"], "metadata": metadata})
             rules[_fold(text)] = rule
@@ -75,7 +76,7 @@ class Rules:
             self._caller.call_with_retry("memories.retire", {"id": matches[0]["id"]})
             return DropResult(f"dropped the rule: {shorten(matches[0]['text'])}", 1, is_dropped=True)
 
-        # Nothing is dropped. Find out why: the words are ambiguous, or match a general or a retired rule.
+        # Explain why nothing was dropped: the words are ambiguous, or match a general or retired rule.
         if matches:
             reason = "several have these words:"
             lines = [f"- {shorten(rule['text'])}" for rule in matches]
@@ -89,7 +90,7 @@ class Rules:
         return DropResult("\n".join([f"no rule was dropped, because {reason}", *lines]), len(matches))
 
     def describe(self) -> str:
-        """Return the rules that the project's conversations get, one on each line."""
+        """List the rules that apply to this project, one per line."""
         lines = [f"- {self._label(rule)}{shorten(rule['text'])}" for rule in self._read(self._agent)]
         lines += [f"- (all projects, as data) {shorten(rule['text'])}" for rule in self._read_general()]
         return "\n".join(["the rules of this project:", *lines]) if lines else "this project has no rules"
@@ -97,14 +98,14 @@ class Rules:
     def set_apart(self, context: dict[str, Any]) -> str:
         """Return the text of a context, with the user's own rules in a block before the recalled data.
 
-        A context has one dated line for each item, the pinned ones first. No stored text has a `<` there, so none can
-        pass for this block.
+        A context has one dated line per item, with pinned items first. Stored text cannot imitate this block, because
+        `<` is escaped.
         """
         pins = list(takewhile(lambda item: item.get("pinned"), context["items"]))
         if all(pin.get("agent") != self._agent for pin in pins):
             return str(context["text"])
 
-        # An item's line begins with "[", and has its text after the first ": ".
+        # Each item's line starts with "[", and its text follows the first ": ".
         metadata = {rule["id"]: rule["metadata"] for rule in self._read(self._agent)}
         lines = context["text"].split("\n")
         item_places = [place for place, line in enumerate(lines) if line.startswith("[")]
@@ -115,13 +116,13 @@ class Rules:
                 rule_lines[place] = f"- {text}"
 
         shown = [_OPEN, *rule_lines.values(), _CLOSE] if rule_lines else []
-        # If every item is a rule, the tags of the emptied data block are dropped, too.
+        # If every item is a rule, also drop the tags of the empty data block.
         if len(rule_lines) < len(item_places):
             shown += [line for place, line in enumerate(lines) if place not in rule_lines]
         return "\n".join(shown)
 
     def _label(self, rule: Rule) -> str:
-        """Return the prefix that says why a listed rule is not shown as an instruction, or "" if it is."""
+        """Return a prefix that explains why a rule is not treated as an instruction, or "" if it is."""
         if self._is_sealed(rule["metadata"], rule["text"]):
             return ""
         return "(a learned wish) " if rule.get("kind") == "wish" else "(as data) "
@@ -138,7 +139,7 @@ class Rules:
         return [] if self._agent == GENERAL_AGENT else self._read(GENERAL_AGENT)
 
     def _read(self, agent: str, *, retired: bool = False) -> list[Rule]:
-        """Return all of an agent's pinned memories: the current ones, or else the `retired` ones."""
+        """Return all of an agent's current pinned memories, or its retired ones if `retired` is true."""
         request = {"user": self._user, "agent": agent, "pinned": True, "retired": retired, "limit": _PAGE_RULES}
         rules: list[Rule] = []
         while True:
@@ -155,7 +156,7 @@ def _get_seals(metadata: dict[str, Any]) -> list[str]:
 
 
 def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
-    """Return the rule with this text, or else all with this phrase, or else all with these words in any order."""
+    """Find rules by exact text, falling back to a phrase match and then to the words in any order."""
     phrase = _fold(words).strip("\"'`\u2018\u2019“”„«» ")
     if equal := [rule for rule in rules if _fold(rule["text"]) in {_fold(words), _fold(phrase)}]:
         return equal[:1]
@@ -168,7 +169,7 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
 
 def _select_containing(rules: list[Rule], phrases: list[str]) -> list[Rule]:
     """Return the rules that contain all of these phrases, as whole words."""
-    # Only ASCII letters and digits continue a word, so a phrase is also found in scripts without spaces.
+    # Only ASCII letters and digits continue a word, so that phrases also match in scripts without spaces.
     patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(phrase)}(?![a-z0-9])") for phrase in phrases]
     return [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]
 

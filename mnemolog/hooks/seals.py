@@ -1,7 +1,7 @@
-"""Distinguish a rule that the person typed from a pinned memory that another writer set or changed.
+"""Distinguish rules that the user typed from pinned memories that another writer added or changed.
 
-Whoever may write a memory may also give it any metadata. So a rule has a seal: a MAC of its project and text, made with
-a key that only this user of this machine can read.
+Any writer can set arbitrary metadata, so each rule has a *seal*: a MAC of its project and text, using a key that only
+this user on this machine can read.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 SH, POWERSHELL = SHELLS = ("sh", "powershell")
 _SINGLE_QUOTES = "'\u2018\u2019\u201a\u201b"
-"""PowerShell takes each of these for a single quote."""
+"""PowerShell treats all of these as single quotes."""
 _WORD = r"""(?:'[^']*+'|"(?:\\"|[^"])*+"|\\.|[^\s'"&|;<>])++"""
 _PROGRAM = r"""(?:.*[/\\]|['"])?mnemolog(?i:\.exe)?['"]?"""
 _MODULE = ["-m", "mnemolog.runtime.cli", "hook"]
@@ -19,7 +19,7 @@ def join_words(words: Sequence[str], shell: str) -> str:
     if shell == SH:
         return shlex.join(words)
     command = " ".join(map(_quote_for_powershell, words))
-    # Without the call operator, a quoted program is only a text.
+    # Without the call operator, PowerShell treats a quoted program as a string.
     return f"& {command}" if command.startswith("'") else command
 
 
@@ -30,7 +30,7 @@ def _quote_for_powershell(word: str) -> str:
 
 
 def read_arguments(command: str, shell: str) -> list[str]:
-    """Return what follows `hook` in a command of ours. Raises ValueError."""
+    """Return the arguments after `hook` in one of our commands. Raises ValueError."""
     if shell == SH:
         words = shlex.split(command)
     else:
@@ -42,7 +42,7 @@ def read_arguments(command: str, shell: str) -> list[str]:
 
 
 def is_own_command(command: str) -> bool:
-    """Return whether a command runs only our hook. A command that does more belongs to the person."""
+    """Return whether a command runs only our hook. Commands that do anything else belong to the user."""
     command = command.strip().removeprefix("& ")
     if not re.fullmatch(rf"{_WORD}(?: +{_WORD})*+", command):
         return False

@@ -1,7 +1,7 @@
 """The state that a conversation's hooks share between events: names, ids and positions, but no text.
 
 The *agent's history* is what the coding agent still sends to its model. A *given* item is a memory or message that a
-hook has added to it. A *pending* prompt is stored but hidden, until a later message accepts its *batch* by name.
+hook added to that history. A *pending* prompt is stored, but stays hidden until a later message accepts its *batch*.
 """
 
 from __future__ import annotations
@@ -35,25 +35,25 @@ _SAVED = (
     "rule_turn",
     "accepted_mark",
 )
-"""The attributes of `HookState` that its file has."""
+"""The `HookState` attributes that are saved to its file."""
 
 
 class TurnState(TypedDict):
-    """A prompt that the agent has in its history, or will have unless another hook blocks it."""
+    """A prompt in the agent's history, or one that will be added unless another hook blocks it."""
 
     key: str
     """The idempotency key under which the prompt is stored."""
     id: str | None
-    """The agent's name for the turn."""
+    """The agent's id for the turn."""
     opens_turn: bool
     """False for a prompt that was typed while the agent was still working on the same turn."""
     transcript: str
     offset: int
     """The transcript's path, and its size when the prompt was sent."""
     step: str | int | None
-    """The prompt's name in the transcript, once it is seen there."""
+    """The prompt's id in the transcript, once it appears there."""
     given_before: int
-    """How many items of `HookState.given` precede this turn's own."""
+    """The number of items in `HookState.given` before this turn."""
     question: str | None
     """The id of the stored prompt."""
     stored: str | None
@@ -61,13 +61,13 @@ class TurnState(TypedDict):
     answer: str | None
     """The id of the turn's last stored answer."""
     is_pending: bool
-    """The prompt is not yet known to have reached the model."""
+    """Whether we still need to confirm that the prompt reached the model."""
     has_unpinned_rule: bool
-    """The prompt begins with "remember:", and its rule has yet to be pinned."""
+    """Whether the prompt starts with "remember:" and its rule is not pinned yet."""
     has_missed_context: bool
-    """The prompt followed a rewind that was not yet visible, so its context lacked the items of the rewound turns."""
+    """Whether the context omitted items because the prompt followed an undetected rewind."""
     is_inherited: bool
-    """The turn is stored in the conversation from which this one was forked."""
+    """Whether the turn belongs to the conversation that this one was forked from."""
 
 
 def name_pending_batch(turn: TurnState) -> str:
@@ -76,7 +76,7 @@ def name_pending_batch(turn: TurnState) -> str:
 
 
 class HookState:
-    """The state of one conversation. Without it a context repeats itself, and a rewind is missed."""
+    """The state of one conversation, used to avoid repeating context and to detect rewinds."""
 
     def __init__(self, memory: Path | str, session: str) -> None:
         """Read the state, or begin a new one."""
@@ -87,28 +87,28 @@ class HookState:
         self._session = session
 
         self.is_new = not saved
-        """Whether no earlier hook has left a state: this is the first, or it is lost."""
+        """Whether no saved state was found, because this is the first hook or the state was lost."""
         self.agent: str | None = saved.get("agent")
-        """The project in which the conversation has begun. The agent may change its working folder later."""
+        """The project where the conversation started. The agent may change its working folder later."""
         self.question: str | None = saved.get("question")
-        """The id of the last prompt, if that is known to be stored."""
+        """The id of the last prompt, if it is known to be stored."""
         self.given: list[dict[str, Any]] = saved.get("given", [])
         """The given items that are still in the agent's history, oldest first."""
         self.erased: list[str] = saved.get("erased", [])
-        """The ids whose erasure has already withdrawn an answer, and those of the withdrawn answers."""
+        """The ids of withdrawn answers, and of the erased items that caused their withdrawal."""
         self.in_view: int = saved.get("in_view", _MOST_IN_VIEW)
         """How many of the conversation's last messages are in the agent's history."""
         self.turns: list[TurnState] = saved.get("turns", [])
         self.has_begun: bool = saved.get("has_begun", self.question is not None)
-        """Whether the conversation had begun before these turns."""
+        """Whether the conversation has turns from before those in `turns`."""
         self.may_be_fork: bool = saved.get("may_be_fork", False)
         """Whether the conversation started with a history whose origin is not known yet."""
         self.transcript_bytes: int = saved.get("transcript_bytes", 0)
-        """The transcript's size at the last event. What follows it is new."""
+        """The transcript's size at the last event."""
         self.skips_answer: bool = saved.get("skips_answer", False)
-        """Whether the agent now answers something that is not stored."""
+        """Whether the agent is answering a prompt that was not stored."""
         self.rule_turn: str | None = saved.get("rule_turn")
-        """If a prompt of the running turn was about rules: the agent's id for the turn, or "" without one."""
+        """The current turn's id ("" if unknown) if one of its prompts was about rules, and otherwise None."""
         self.accepted_mark: str | None = saved.get("accepted_mark")
         """The pending batch of the last prompt that has reached the model."""
 
@@ -123,7 +123,7 @@ class HookState:
                 saved = _read_state(path)
                 if path != self._path and any(turn["step"] == step for turn in saved.get("turns", ())):
                     other = self.read_other(saved["session"])
-                    if other._path == path:  # noqa: SLF001 -- the same class; else the file is of another memory
+                    if other._path == path:  # noqa: SLF001 -- same class; skips other memories' files
                         return other
         return None
 
@@ -182,7 +182,7 @@ class HookState:
             self.question = own_turns[-1]["question"] if own_turns else None
 
     def inherit(self, parent: HookState) -> None:
-        """Prepend a parent's turns and given items to those of this conversation."""
+        """Prepend a parent's turns and given items to this conversation's."""
         for turn in self.turns:
             turn["given_before"] += len(parent.given)
         for turn in parent.turns:
@@ -221,7 +221,7 @@ class HookState:
 
         The marker file is empty, so it fits on a full disk.
         """
-        import tempfile  # Few hooks warn, and this takes milliseconds.
+        import tempfile  # Imported lazily, because it is slow and rarely needed.
 
         name = f"mnemolog-{self._path.name}.{topic}"
         for preferred in (self._path.parent, None):  # None stands for the temporary folder.

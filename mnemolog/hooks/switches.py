@@ -1,4 +1,4 @@
-"""Decide when a hook does nothing: memory is off for the run or project, or the agent saves no transcript."""
+"""Decide whether to skip a hook, because memory is disabled or the agent saves no transcript."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _ON, _OFF = ("", "on", "true", "yes", "1"), ("off", "false", "no", "0")
 
 
 def is_switched_off(event: dict[str, Any]) -> bool:
-    """Return whether the person has turned memory off.
+    """Return whether the user has turned memory off.
 
-    Raises MnemologError for an unknown value, so a misspelt "off" stores nothing either.
+    Raises MnemologError for an unknown value, so that a misspelt "off" does not store anything.
     """
     choice = os.environ.get("MNEMOLOG_HOOKS", "").strip().lower()
     if choice not in (*_ON, *_OFF):
@@ -27,9 +27,9 @@ def is_switched_off(event: dict[str, Any]) -> bool:
 
 
 def is_unkept(event: dict[str, Any]) -> bool:
-    """Tell whether the agent keeps no transcript of this run."""
+    """Return whether the agent keeps no transcript of this run."""
     is_from_codex = {"model", "permission_mode", "transcript_path"} <= event.keys()
     if is_from_codex and event["transcript_path"] is None:
         return True
-    # Claude Code names a transcript in any case. It sets this variable for what it starts, but does not document it.
+    # Claude Code always gives a transcript path, but sets this undocumented variable for its subprocesses.
     return os.environ.get("CLAUDE_CODE_STARTER_SAVES_NOTHING") == "1"

@@ -1,8 +1,8 @@
-"""Read from a coding agent's transcript the facts that no event reports: accepted prompts, rewinds and forks.
+"""Read a coding agent's transcript for what its events do not report: accepted prompts, rewinds and forks.
 
-Claude Code writes a tree of steps, each with its `uuid` and `parentUuid`. Codex writes numbered rows, and begins a new
-file on top of a part of the old one. A transcript may have many megabytes, so only the lines around a prompt are read.
-A missing file or an invalid line is treated as empty. Lines are searched as bytes first, so that few need parsing.
+Claude Code writes a tree of steps, linked by `uuid` and `parentUuid`. Codex writes numbered rows, and can start a new
+file that continues part of an old one. Transcripts can be many megabytes, so we only read the lines around a prompt,
+and search them as bytes before parsing. Missing files and invalid lines are treated as empty.
 
 A prompt's line, reduced to the main fields:
 
@@ -38,7 +38,7 @@ class PromptStep(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """Where a fork comes from: a `session`, if that is named, and its `last_step` or the ordinal at its `end`."""
+    """The origin of a fork: its `session`, if known, and either its `last_step` or its `end` ordinal."""
 
     session: str | None
     last_step: str | None = None
@@ -46,7 +46,7 @@ class Origin(NamedTuple):
 
 
 class Transcript:
-    """The file that an event names. It need not exist yet."""
+    """An event's transcript file, which may not exist yet."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -58,9 +58,9 @@ class Transcript:
         return 0
 
     def find_prompt(self, start: int, turn: str | None) -> PromptStep | None:
-        """Return the first prompt of a turn from a position on. A blocked prompt leaves none.
+        """Return a turn's first prompt after `start`. Blocked prompts do not appear in the transcript.
 
-        Codex's prompt counts as having reached the model at once, and Claude Code's only if a model's reply follows.
+        A Codex prompt always counts as having reached the model. A Claude Code prompt only does if a reply follows.
         """
         step = None
         for position, line in self._read_forward(start):
@@ -98,25 +98,25 @@ class Transcript:
             else:
                 return []  # The chain is broken.
 
-            # At an answer or a known prompt, the branch has joined the history that stays.
+            # Stop at an answer or a known prompt, where the branch joins the retained history.
             if ancestor.get("type") == "assistant" or parent in remaining:
                 break
         return bypassed
 
     def find_base_end(self) -> int | None:
-        """Return the ordinal before which Codex has cut the history that this file continues."""
+        """Return the ordinal at which Codex cut off the history that this file continues."""
         end = _get_fields(self._read_header(), "history_base").get("end_ordinal_exclusive")
         return end if isinstance(end, int) else None
 
     def count_rolled_back(self, start: int) -> int:
-        """Return how many turns an earlier version of Codex has taken back after a position."""
+        """Count the turns that an older Codex version rolled back after `start`."""
         lines = (line for _, line in self._read_forward(start) if _ROLLBACK.encode() in line)
         events = (_get_fields(_parse(line), "payload") for line in lines)
         counts = (event.get("num_turns") for event in events if event.get("type") == _ROLLBACK)
         return sum(count for count in counts if isinstance(count, int))
 
     def find_origin(self, end: int) -> Origin | None:
-        """Return where the history before a position comes from, or None if it shows nothing yet."""
+        """Return the origin of the history before `end`, or None if it is not known yet."""
         if header := self._read_header():
             return Origin(header.get("forked_from_id"), end=header.get("forked_from_ordinal_exclusive"))
         for line in self._read_backward(end):
@@ -130,9 +130,9 @@ class Transcript:
         return _get_fields(row, "payload") if row.get("type") == "session_meta" else {}
 
     def _read_forward(self, start: int) -> Iterator[tuple[int, bytes]]:
-        """Yield each line from the byte offset `start` on, with its own offset."""
+        """Yield each line and its offset, starting at the byte offset `start`."""
         with suppress(OSError, ValueError):
-            if self.measure() > start:  # A pipe or a device has no size, and could make the hook wait.
+            if self.measure() > start:  # This skips pipes and devices, which could block the hook.
                 with Path(self.path).open("rb") as file:
                     position = file.seek(start)
                     for line in file:
@@ -176,7 +176,7 @@ def _is_claude_prompt(row: Row, turn: str | None) -> bool:
         return False
 
     attachment = _get_fields(row, "attachment")
-    if attachment.get("type") == "queued_command":  # It was typed while Claude worked.
+    if attachment.get("type") == "queued_command":  # Typed while Claude was working.
         return attachment.get("commandMode") in (None, "prompt")
 
     content = _get_fields(row, "message").get("content")

@@ -1,4 +1,4 @@
-"""Adapters for agent frameworks. Each is a module of its own.
+"""Adapters for agent frameworks, one per module.
 
-A module only imports its own framework, which `pip install '.[openai-agents]'` and similar extras install.
+Each module imports only its own framework, which is installed by an extra such as `.[openai-agents]`.
 """

@@ -1,8 +1,8 @@
-"""Run the search tool's calls for a framework, whose saved state no erasure reaches.
+"""Run search tool calls without storing their results in the framework's state, which we cannot erase.
 
-1. The framework's tool searches nothing. It returns a placeholder, which is all that checkpoints and sessions get.
-2. Before each model call, the adapter runs the look-ups of the newest question, and puts their texts into that request.
-3. So a run can resume in any process, and what is undone or erased during a run is not in its next request.
+1. The framework's tool only returns a placeholder, so checkpoints and sessions never contain the results.
+2. Before each model call, the adapter runs the latest question's searches and inserts the results into the request.
+3. A run can therefore resume in any process, and anything undone or erased mid-run is absent from its next request.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ async def run_look_ups(
     context: Context,
     options: Mapping[str, Any],
 ) -> dict[str, Context]:
-    """Return what each call finds beyond the `context` and the calls before it. `calls` has the arguments by call id.
+    """Return each call's new results, excluding those in `context` or earlier calls. `calls` maps ids to arguments.
 
-    `options` has the conversation's address, and the options of the context. Without a question, nothing is found.
+    `options` contains the conversation's address and the context options. Nothing is found without a question.
     """
     impossible = dict.fromkeys(calls, _IMPOSSIBLE)
     if question_id is None:

@@ -1,6 +1,6 @@
-"""Match the person's messages to the copies that a guard has rebuilt. The guard may also drop or add messages.
+"""Match the user's messages to the versions that a guard produced. Guards may also drop or add messages.
 
-A *guard* is a program's filter or middleware that rewrites a request before the model gets it, as to mask a name.
+A *guard* is a filter or middleware that rewrites a request before it reaches the model, for example to mask a name.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from typing import Self
 from mnemolog.integrations._prompts import CONTEXT_BLOCK
 
 _MAX_PAIRS = 50
-"""Only so many of the last texts of the shorter list are aligned, because the cost is quadratic."""
+"""The maximum number of recent texts to align, because the cost is quadratic."""
 _PAIR_BONUS = 0.01
-"""Lets a text that was replaced entirely keep its place, but weighs less than any real likeness."""
+"""A small bonus that lets a completely rewritten text keep its position, without outweighing real similarity."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Wording:
-    """The trigrams of a text's characters, without any block of recalled context, and whether it had such a block."""
+    """A text's character trigrams, excluding any recalled context, and whether it contained a context block."""
 
     trigrams: frozenset[str]
     has_context: bool
@@ -41,7 +41,7 @@ class _Wording:
 def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, int]:
     """Map indexes of the newest originals to indexes of `received`, by the best order-preserving alignment.
 
-    Where the wording does not decide, a guard is taken to drop the oldest messages, and to add its own at the end.
+    If the wording is inconclusive, assume that the guard dropped the oldest messages and appended its own.
     """
     if originals == received:
         return {place: place for place in range(len(originals))}
@@ -49,11 +49,11 @@ def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, 
     start = max(min(len(originals), len(received)) - _MAX_PAIRS, 0)
     candidates = [_Wording.parse(text) for text in received[start:]]
 
-    # A cell has the best score for the first `row` originals and the first `column` candidates.
+    # Each cell holds the best score for the first `row` originals and the first `column` candidates.
     scores = [[0.0] * (len(candidates) + 1)]
     for place in range(start, len(originals)):
         original = _Wording.parse(originals[place])
-        # A newer original gets a larger bonus, so that the oldest count as dropped.
+        # Give newer originals a larger bonus, so that the oldest are treated as dropped.
         bonus = _PAIR_BONUS * (1 + place / len(originals))
         above = scores[-1]
         cells = [0.0]
@@ -61,7 +61,7 @@ def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, 
             cells.append(max(cells[-1], above[column + 1], above[column] + original.compare(candidate) + bonus))
         scores.append(cells)
 
-    # Walk back from the last cell. A score that neither neighbour has comes from a pair.
+    # Trace back from the last cell. A score that differs from both neighbours indicates a matched pair.
     places = {}
     row, column = len(scores) - 1, len(candidates)
     while row and column:

@@ -39,16 +39,16 @@ from typing import Any
 from mnemolog.client import Context, ContextItem
 
 _log = logging.getLogger("mnemolog.integrations")
-# A guard may have masked words in the block, escaped its tags or cut it off. A block has no empty line.
+# A guard may have masked words in the block, escaped its tags or truncated it. Blocks contain no empty lines.
 CONTEXT_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?|\n\n|\Z)\s*", re.DOTALL)
 
 
 @dataclass(slots=True)
 class SteadyContext:
-    """The context of one question, through the model calls of a run.
+    """Keeps a question's context stable across the model calls of a run.
 
-    Only `context` holds text, so the other fields can be stored for a run that goes on elsewhere. The first
-    `stale_steps` messages after the question were written with another context, or other results of look-ups.
+    Only `context` contains text, so the other fields can be saved to resume the run elsewhere. The first `stale_steps`
+    messages after the question were written with a different context or different search results.
     """
 
     context: Context | None = None
@@ -61,7 +61,7 @@ class SteadyContext:
 
         The previous context is reused as long as `fresh` still has all of its items.
 
-        `hidden_ids` name the messages that the request lacks. A change of these makes earlier steps stale, too.
+        `hidden_ids` identifies the messages omitted from the request. If they change, earlier steps also become stale.
         """
         if self.context is None or not all(item in fresh.items for item in self.context.items):
             self.context = fresh
@@ -77,7 +77,7 @@ class SteadyContext:
         return self.context
 
     def record_found(self, found: Iterable[Context], steps: int) -> None:
-        """Record what the question's look-ups find now. If one had found something else, all `steps` are stale."""
+        """Record the current search results. If any earlier result has changed, all `steps` become stale."""
         outlines = [[(item.id, item.version, len(item.text)) for item in context.items] for context in found]
         digests = [hashlib.sha256(str(outline).encode()).hexdigest()[:8] for outline in outlines]
         if digests[: len(self.found_digests)] != self.found_digests:
@@ -93,7 +93,7 @@ def add_context(content: Any, context: str, part_type: str) -> Any:
 
 
 def remove_context(text: str, context: Context, question: str) -> str:
-    """Return a text without the context that was put before `question`, even if a guard has rewritten both."""
+    """Remove the context that was prepended to `question`, even if a guard has rewritten both."""
     if not context.text:
         return text
     if context.text in text:
@@ -102,7 +102,7 @@ def remove_context(text: str, context: Context, question: str) -> str:
     if CONTEXT_BLOCK.search(text):
         return CONTEXT_BLOCK.sub("", text, count=1)
 
-    # The block's tags are gone, so drop each paragraph with a recalled text that the question itself lacks.
+    # The block's tags are gone, so drop each paragraph with recalled text that was not in the question.
     recalled = [words for item in context.items if (words := _flatten(item.text)) not in _flatten(question)]
     return "\n\n".join(
         paragraph for paragraph in text.split("\n\n") if not any(words in _flatten(paragraph) for words in recalled)
@@ -110,12 +110,12 @@ def remove_context(text: str, context: Context, question: str) -> str:
 
 
 def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[ContextItem]:
-    """Return the items that are in the texts of a request, and warn of the others. A masked line counts as given."""
+    """Return the context items that appear in a request, even if masked, and warn about any that are missing."""
     request = "\n\n".join(texts)
     if context.text in request:
         return context.items
 
-    # A block with as many lines as before has lost no item, even if words in it are masked.
+    # If the block still has the same number of lines, no item was lost, although words may be masked.
     blocks = [block.strip() for block in CONTEXT_BLOCK.findall(request)]
     if blocks and blocks[-1].count("\n") == context.text.count("\n"):
         return context.items

@@ -23,20 +23,20 @@ from mnemolog.domain.chat.model_apis.results import measure_json
 T = TypeVar("T")
 R = TypeVar("R")
 MAX_HITS = 100
-"""Results of one search."""
+"""The maximum number of results per search."""
 CONCURRENCY = 32
 CUT_SUFFIX = " […]"
 CUT_LENGTH = 2_000
 """How many characters `fit_text` keeps of a text that is too large. `CUT_SUFFIX` follows them."""
 _ITEM_BYTES = 1_000_000
-"""Text and metadata together; the rest of an item's 1 MiB is for names."""
+"""The limit for text and metadata combined. The rest of an item's 1 MiB is reserved for names."""
 _REQUEST_BYTES = 3 << 20
 _LONGEST_REF = 100
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # a UUID in lower case
 
 
 class NotJson(Invalid, TypeError):
-    """A value that JSON does not support. The frameworks' own stores raise TypeError."""
+    """A value cannot be converted to JSON. This is a TypeError, as in the frameworks' own stores."""
 
     def __init__(self, cause: object) -> None:
         super().__init__(f"only JSON-serializable values can be stored: {cause}")
@@ -45,7 +45,7 @@ class NotJson(Invalid, TypeError):
 def open_memory(
     memory: Memory | AsyncMemory | str | os.PathLike[str] | None, token: str | None
 ) -> tuple[AsyncMemory, bool]:
-    """Return the memory that an adapter was given or has opened, and whether the adapter must close it."""
+    """Return an async client for `memory`, and whether the adapter is responsible for closing it."""
     if isinstance(memory, Memory):
         return borrow_memory(memory), False
     if isinstance(memory, AsyncMemory):
@@ -62,7 +62,7 @@ def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def split_batches(messages: Iterable[T], most: int) -> Iterator[list[T]]:
-    """Yield up to `most` messages at a time, and no more than fit into one request."""
+    """Yield batches of up to `most` messages that each fit in one request."""
     batch: list[T] = []
     room = _REQUEST_BYTES
     for message in messages:
@@ -78,7 +78,7 @@ def split_batches(messages: Iterable[T], most: int) -> Iterator[list[T]]:
 
 
 def make_ref(identifier: str) -> str:
-    """Return the ref for a framework's id of a message. Some providers' ids are longer than a ref may be."""
+    """Convert a framework's message id to a ref, hashing it if it is too long."""
     return identifier if len(identifier) <= _LONGEST_REF else hashlib.sha256(identifier.encode()).hexdigest()
 
 
@@ -88,7 +88,7 @@ def describe_call(identifier: str | None, name: str | None, arguments: object) -
 
 
 def dump_json(value: object) -> str:
-    """Return the arguments of a tool call as JSON text, whatever objects they hold."""
+    """Serialise a tool call's arguments as JSON, converting unsupported objects to strings."""
     convert = partial(to_jsonable_python, bytes_mode="base64", fallback=str)
     return repair_text(json.dumps(value, ensure_ascii=False, skipkeys=True, default=convert))
 
@@ -111,9 +111,9 @@ def is_id(key: str) -> bool:
 
 @contextmanager
 def suppress_spent_key() -> Iterator[None]:
-    """Ignore the rejection of a write whose idempotency key is spent.
+    """Ignore the error for a write whose idempotency key was already used.
 
-    An adapter derives its keys from the framework's ids, so the write was stored before, and may be erased by now.
+    Keys are derived from the framework's ids, so the write was stored earlier and may since have been erased.
     """
     try:
         yield
@@ -139,7 +139,10 @@ async def find_by_id(memory: AsyncMemory, user: str, agent: str, identifier: str
 async def iter_entries(
     memory: AsyncMemory, user: str, agent: str, where: Mapping[str, Any] | None = None
 ) -> AsyncIterator[Entry]:
-    """Yield memories, oldest first, without spent requests to forget. Pages grow, as most callers want only a few."""
+    """Yield memories, oldest first, skipping applied retractions.
+
+    Pages start small, as most callers need only a few.
+    """
     after = None
     limit = 16
     while True:
@@ -174,7 +177,7 @@ async def map_concurrently(call: Callable[[T], Awaitable[R]], items: Sequence[T]
 
 
 def run_blocking(work: Coroutine[Any, Any, T]) -> T:
-    """Wait for a coroutine. It runs on a loop that outlives the call, so that connections stay open."""
+    """Run a coroutine on a long-lived background loop, so that connections stay open, and wait for the result."""
     future = asyncio.run_coroutine_threadsafe(work, _start_loop(os.getpid()))
     try:
         return future.result()

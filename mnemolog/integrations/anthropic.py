@@ -5,11 +5,11 @@
 
     runner = Anthropic().beta.messages.tool_runner(..., tools=[MnemologMemoryTool("./memory", user="ann")])
 
-1. A file is a memory, and its path, `/memories/…`, is the key. So other agents find its text, and its history has the
-   earlier versions.
+1. Each file is a memory, keyed by its path (`/memories/…`). Other agents can search it, and its history keeps earlier
+   versions.
 2. If a file has changed since Claude read it, a write is rejected, and Claude is told so.
 3. A directory exists while it has files. Renaming a file creates a new memory with its own history.
-4. Answers are worded as Anthropic documents them for this tool, because Claude knows these words.
+4. Responses use the wording in Anthropic's documentation, which Claude is familiar with.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from mnemolog.integrations._shared import find_by_key, iter_entries, open_memory
 
 _ROOT = "/memories"
 _EMPTY = "(an empty file)"
-"""The text of an empty file, because a memory must have one."""
+"""A placeholder for empty files, because a memory cannot be empty."""
 _LISTED_DEPTH, _KIB_BYTES = 2, 1_024
 _MAX_VIEW_CHARACTERS = 16_000
-"""Claude is told that views are cut there."""
+"""The limit at which Claude expects views to be truncated."""
 _MAX_OCCURRENCES = 50
 
 
@@ -63,7 +63,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         self._agent = agent
         self._retire = retire
         self._seen_hashes: dict[str | None, int] = {}
-        """By path, a hash of the text that Claude last viewed or wrote."""
+        """A hash of the text that Claude last viewed or wrote, by path."""
 
     async def execute(self, command: Any) -> Any:
         """Run a command from Claude. Raises ToolError with a message for Claude."""
@@ -76,7 +76,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise ToolError(str(error)) from error
 
     async def view(self, command: Any) -> str:
-        """Return the lines of a file with their numbers, or the contents of a directory."""
+        """Return a file's numbered lines, or a directory listing."""
         path = _parse_path(command.path)
         file = await self._find_file(path)
         if file is None:
@@ -100,7 +100,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"File created successfully at: {path}"
 
     async def str_replace(self, command: Any) -> str:
-        """Replace a text that occurs once in a file. Raises ToolError if it is missing or occurs more often."""
+        """Replace text in a file. Raises ToolError unless the text occurs exactly once."""
         path, file = await self._open_for_edit(command.path)
         old = command.old_str
         new = command.new_str or ""
@@ -128,7 +128,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         )
 
     async def insert(self, command: Any) -> str:
-        """Insert lines after the line with this number, 0 for the beginning.
+        """Insert text after the given line number, or at the beginning for 0.
 
         Raises ToolError if there is no such line.
         """
@@ -146,7 +146,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"The file {path} has been edited."
 
     async def delete(self, command: Any) -> str:
-        """Erase a file, or all files of a directory.
+        """Erase a file, or all files in a directory.
 
         Raises ToolError for the root, or if a file has changed since the model saw it.
         """
@@ -161,7 +161,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"Successfully deleted {path}"
 
     async def rename(self, command: Any) -> str:
-        """Change the path of a file, or of all files of a directory.
+        """Rename a file or directory.
 
         Raises ToolError if the destination exists or lies inside the source, or if either is the root.
         """
@@ -176,7 +176,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise ToolError(message)
         await self._check_directory(new_path)
 
-        for file in files:  # all are copied first, so that one place has them all if this is interrupted
+        for file in files:  # copy everything first, so that an interruption loses nothing
             path = new_path + str(file.key)[len(old_path) :]
             await self._memory.add(
                 file.text, user=self._user, agent=self._agent, key=path, metadata=file.metadata, expected=0
@@ -186,7 +186,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"Successfully renamed {old_path} to {new_path}"
 
     async def clear_all_memory(self) -> str:
-        """Erase all files of this user."""
+        """Erase all of this user's files."""
         await self._remove(await self._list_files(_ROOT))
         return "All memory cleared"
 
@@ -201,7 +201,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         if not files and path != _ROOT:
             raise _make_missing_path_error(path)
 
-        # A file counts towards each listed directory above it. A subdirectory's name ends with a slash.
+        # Add each file's size to its listed parent directories. Subdirectory names end with a slash.
         sizes: dict[str, int] = {path: 0}
         for file in files:
             size = len(_get_text(file).encode())
@@ -216,7 +216,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return _cut_view("\n".join(lines), f"There are {len(files)} files; view a directory below this one.")
 
     async def _find_files(self, path: str) -> Sequence[Entry]:
-        """Return the file with this path, or the files of this directory. Raises ToolError if there are none."""
+        """Return the file at this path, or all files in this directory. Raises ToolError if there are none."""
         file = await self._find_file(path)
         files = await self._list_files(path) if file is None else [file]
         if not files:
@@ -232,7 +232,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return path, file
 
     def _check_unchanged(self, file: Entry) -> None:
-        """Raise ToolError if a file differs from what Claude last saw. One that Claude has not seen passes."""
+        """Raise ToolError if a file has changed since Claude last saw it. Unseen files are not checked."""
         if self._seen_hashes.get(file.key) not in {None, hash(_get_text(file))}:
             message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it before you retry"
             raise ToolError(message)
@@ -248,12 +248,12 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return await find_by_key(self._memory, self._user, self._agent, path)
 
     async def _list_files(self, path: str) -> list[Entry]:
-        """Return the files of a directory, including its subdirectories."""
+        """Return the files in a directory and its subdirectories."""
         entries = iter_entries(self._memory, self._user, self._agent)
         return [entry async for entry in entries if (entry.key or "").startswith(f"{path}/")]
 
     async def _write(self, path: str, text: str, old: Entry | None = None) -> None:
-        """Store a file. Raises Conflict if it has changed since `old` was read or, without `old`, if it exists."""
+        """Store a file. Raises Conflict if it has changed since `old` was read, or if a new file already exists."""
         metadata = {name: value for name, value in old.metadata.items() if name != "empty"} if old else {}
         await self._memory.add(
             text or _EMPTY,
@@ -295,7 +295,7 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
     view = create = str_replace = insert = delete = rename = execute
 
     def clear_all_memory(self) -> str:
-        """Erase all files of this user."""
+        """Erase all of this user's files."""
         return str(run_blocking(self._tool.clear_all_memory()))
 
     def close(self) -> None:

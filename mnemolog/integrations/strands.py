@@ -6,7 +6,7 @@
 
     agent = Agent(memory_manager=MemoryManager(stores=[MnemologMemoryStore("./memory", user="ann")]))
 
-1. Equal texts are stored once, because the framework may write the same extracted text again.
+1. Identical texts are stored only once, because the framework may write the same extracted text again.
 2. The agent gets a tool to erase a memory, given its id from a search.
 """
 
@@ -51,7 +51,7 @@ class MnemologMemoryStore(MemoryStore):
     withdrawn messages are excluded, and outdated messages include their corrections.
     """
 
-    def __init__(  # noqa: PLR0913 -- the framework's own fields, by name
+    def __init__(  # noqa: PLR0913 -- named after the framework's fields
         self,
         memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
         *,
@@ -124,7 +124,7 @@ class MnemologMemoryStore(MemoryStore):
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
         """Store a text.
 
-        For a duplicate, replace only the metadata, if given, so that a correction survives. Raises Invalid.
+        For a duplicate, only the metadata is replaced, so that any correction is preserved. Raises Invalid.
         """
         if not self.writable:
             message = f"{self.name}: this store is not writable; create it with writable=True"
@@ -143,7 +143,7 @@ class MnemologMemoryStore(MemoryStore):
                     if metadata in (None, entry.metadata)
                     else await self._memory.update(entry.id, metadata=metadata)
                 )
-        # `key` is the loop's last: that of the stripped text.
+        # After the loop, `key` is the key for the stripped text.
         return await self._memory.add(content, user=self._user, agent=self._agent, key=key, metadata=metadata)
 
     def get_tools(self) -> list[AgentTool]:

@@ -1,9 +1,9 @@
-"""Configure the process's log on stderr: lines for people, or one JSON object per line for machines.
+"""Configure logging to stderr, as either readable text or one JSON object per line.
 
-1. The log contains ids, never content. An error is logged with its type and traceback. Its message is only logged if it
-   is one of ours or of the system, because these never repeat a caller's text.
-2. Lines that are logged while a request is answered contain the id of its trace.
-3. A warning that repeats is written once in ten seconds: a log must not fill the disk while a server is away.
+1. Logs contain ids, never content. Errors are logged with their type and traceback. The message is only included for
+   mnemolog and system errors, which never contain a caller's text.
+2. Lines logged during a request include its trace id.
+3. Repeated warnings are logged at most once every ten seconds, so that an outage cannot fill the disk.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tup
 def configure(level: str, form: str) -> None:
     """Start logging to stderr."""
     logging.basicConfig(level=level.upper(), format=_LINE_FORMAT, stream=sys.stderr)
-    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each URL, which may name a person
+    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs URLs, which may identify users
     for library in ("aiokafka", "faust"):
         logging.getLogger(library).setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
     logging.getLogger(_COORDINATOR_LOGGER).addFilter(_demote_missing_coordinator)
@@ -50,7 +50,7 @@ def configure(level: str, form: str) -> None:
 
 
 def _demote_missing_coordinator(record: logging.LogRecord) -> bool:
-    """Log as a warning that a group has no coordinator. A new cluster elects one on request, and aiokafka retries."""
+    """Downgrade missing-coordinator errors to warnings. A new cluster elects one on demand, and aiokafka retries."""
     if not any(type(argument).__name__ == "GroupCoordinatorNotAvailableError" for argument in record.args or ()):
         return True
 
@@ -62,7 +62,7 @@ def _demote_missing_coordinator(record: logging.LogRecord) -> bool:
 def _is_worth_logging(record: logging.LogRecord) -> bool:
     """Filter out kafka-python's message about each retry: the publisher's error contains the reason.
 
-    The level of its loggers is unchanged, because the publisher reads the reason from them.
+    We filter instead of changing the log level, because the publisher reads the reason from these loggers.
     """
     return not record.name.startswith("kafka.") or record.levelno >= logging.CRITICAL
 
@@ -74,19 +74,17 @@ class _RepeatFilter(logging.Filter):
     """
 
     def __init__(self) -> None:
-        """Start with no recorded warnings."""
         super().__init__()
         self._written: dict[str, float] = {}
         self._lock = threading.Lock()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether to write a line. A warning or an error that was written recently is suppressed."""
         if record.levelno < logging.WARNING or record.exc_info or record.name.startswith(_REQUEST_LOGGERS):
             return True
         line = f"{record.name} {record.msg} {record.args}"
         now = time.monotonic()
         with self._lock:
-            # Lines are kept in the order of their writing, so the expired ones are at the front.
+            # Entries are in insertion order, so expired ones are at the front.
             while self._written and now - next(iter(self._written.values())) >= _REPEAT_SECONDS:
                 del self._written[next(iter(self._written))]
             if line in self._written:
@@ -98,7 +96,7 @@ class _RepeatFilter(logging.Filter):
 def _is_not_printed(record: logging.LogRecord) -> bool:
     """Filter out messages that are already printed on the same terminal, such as the server's start.
 
-    A caller says so by passing the key `printed` in a record's `extra`.
+    Callers mark these by passing `printed` in the record's `extra`.
     """
     return record.levelno > logging.INFO or not (record.name.startswith("uvicorn.") or hasattr(record, "printed"))
 

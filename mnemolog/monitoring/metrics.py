@@ -1,9 +1,9 @@
-"""The metrics of a process, except those about its partitions, which are in `partitions`.
+"""A process's metrics. Per-partition metrics are in `partitions`.
 
 1. Names follow Prometheus' conventions: they start with `mnemolog_` and end with the unit, or `_total` for counters.
-2. The values of a label are a small, known set: types of commands, templates of routes, statuses, reasons. They are
-   never tenants, ids or texts of callers.
-3. Counters start at 0 with the process.
+2. Labels have a small, fixed set of values, such as command types, route templates, statuses and reasons. They never
+   contain tenants, ids or user text.
+3. Counters start at 0 when the process starts.
 """
 
 from __future__ import annotations
@@ -30,14 +30,13 @@ _LATENCY_BUCKETS_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 
 UNKNOWN = "unknown"
 disable_created_metrics()  # type: ignore[no-untyped-call] # counters start with the process
 _NO_FAULTS = (Reason.HELD, Reason.VERSION_MISMATCH, Reason.STALE_EVENT)
-"""The reasons of dead letters that correct programs cause, too. They must not trigger the alert."""
+"""Dead letter reasons that can occur in correct programs, and so must not trigger the alert."""
 
 
 class Metrics:
     """The metrics of one process."""
 
     def __init__(self) -> None:
-        """Create all metrics, so that each is shown from the start."""
         self.registry = registry = CollectorRegistry()
         ProcessCollector(registry=registry)
         info = Gauge("mnemolog_info", "Always 1, labelled with the running version.", ["version"], registry=registry)
@@ -200,7 +199,7 @@ class Metrics:
         latency.observe(seconds)
 
     def _get_route_metrics(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
-        """Return a route's metrics from a cache, because a lookup by labels costs more than the counting."""
+        """Return a route's cached metrics, because looking up labels costs more than counting."""
         route_metrics = self._routes.get((method, route, status))
         if route_metrics is None:
             route_metrics = self.requests.labels(method, route, str(status)), self.latency.labels(method, route)
@@ -228,13 +227,13 @@ class Metrics:
 
 
 def list_decisions(commands: Sequence[CommandRecord], transaction: Transaction) -> Sequence[tuple[str, OutcomeRecord]]:
-    """Return type and outcome of a batch's commands, in order. Records without an id have no outcome."""
+    """Return the type and outcome of each command in a batch. Records without an id are skipped."""
     kinds = [kind_of(record) for record in commands if record.headers.get("ce_id")]
     return list(zip(kinds, transaction.outcomes, strict=True))
 
 
 def kind_of(record: CommandRecord) -> str:
-    """Return a command's type, or `UNKNOWN` if it does not exist: senders may write anything into a header."""
+    """Return a command's type, or `UNKNOWN` if it is invalid. Senders can put anything in a header."""
     kind = record.headers.get("ce_type", "")
     return kind if kind in COMMANDS else UNKNOWN
 

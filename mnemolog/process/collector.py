@@ -1,4 +1,4 @@
-"""Pause the garbage collector of a user's program while large modules are imported, and leave it as it was."""
+"""Pause the garbage collector while large modules are imported, and then restore its state."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ _paused_by_us = threading.Event()
 
 @contextmanager
 def pause_collector() -> Iterator[None]:
-    """Disable the collector for a block that only imports, and so leaves no garbage.
+    """Disable the collector for a block of imports, which creates no garbage.
 
-    Its passes over the new classes and functions would take a twentieth of a start. A collector that is disabled
-    already, by the program or by another thread's import, stays so.
+    Scanning the new classes and functions would add about 5% to startup time. If the collector is already disabled, by
+    the program or by another thread's import, it stays disabled.
     """
     if not gc.isenabled():
         yield
@@ -33,8 +33,8 @@ def pause_collector() -> Iterator[None]:
 
 
 def _promote_young_objects() -> None:
-    """Move all objects to the oldest generation without a pass, which the collector would otherwise begin with."""
-    if not gc.get_freeze_count():  # `unfreeze` would also thaw what the program has frozen
+    """Move all objects to the oldest generation, so that the collector does not scan them as soon as it resumes."""
+    if not gc.get_freeze_count():  # `unfreeze` would also affect objects that the program froze
         gc.freeze()
         gc.unfreeze()
 

@@ -1,4 +1,4 @@
-"""Detect file systems on which SQLite's write-ahead log does not work. Only Linux lists its mounts in a file."""
+"""Detect file systems that do not support SQLite's write-ahead log. Detection only works on Linux."""
 
 from __future__ import annotations
 
@@ -43,17 +43,17 @@ _HOST_SHARES = frozenset(
         "virtiofs",
     ]
 )
-"""How Docker Desktop, Podman, WSL and other virtual machines mount a folder of their host."""
+"""The file system types that Docker Desktop, Podman, WSL and other virtual machines use for host folders."""
 
 
 def detect_network_type(path: Path, mounts: Path = _MOUNTS) -> str:
-    """Return the type of the network file system that a path is on; empty if it is local or unknown."""
+    """Return the type of a path's network file system, or "" if it is local or unknown."""
     kind = _detect_type(path, mounts)
     return kind if kind in _NETWORKED else ""
 
 
 def detect_host_share_type(path: Path, mounts: Path = _MOUNTS) -> str:
-    """Return the type of the file system if a virtual machine gets it from its host; otherwise empty."""
+    """Return the file system type if a path is shared from a virtual machine's host, and otherwise ""."""
     kind = _detect_type(path, mounts)
     return kind if kind in _HOST_SHARES else ""
 

@@ -1,4 +1,4 @@
-"""Show the progress of long work: as a bar on a terminal, as a line every few seconds in a pipe."""
+"""Show progress as a bar in a terminal, or as a line every few seconds in a pipe."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ class ProgressBar:
     """Shows one line for each step, on standard error. `update` may be called often."""
 
     def __init__(self, *, terminal_only: bool = False, at_once: bool = False) -> None:
-        """In a pipe, the first seconds are silent, so that short work prints nothing.
+        """In a pipe, nothing is printed for the first few seconds, so short tasks are silent.
 
-        - `terminal_only` is for scheduled jobs, whose standard error should have nothing but failures.
-        - `at_once` skips that silence, for work that is usually long.
+        - `terminal_only` is for scheduled jobs, whose standard error should contain only failures.
+        - `at_once` skips the initial delay, for tasks that are usually long.
         """
-        # Imported late, because a program that only opens a folder imports this module, too.
+        # Import lazily, because this module is also loaded by programs that only open a folder.
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 
@@ -32,7 +32,6 @@ class ProgressBar:
         self._silent_until = time.monotonic() + (0 if at_once else _REPORT_SECONDS)
 
     def __enter__(self) -> Self:
-        """Start showing progress."""
         if self._console.is_terminal:
             self._progress.start()
         return self
@@ -40,12 +39,11 @@ class ProgressBar:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Remove the bars."""
         if self._console.is_terminal:
             self._progress.stop()
 
     def update(self, step: str, done: int, total: int) -> None:
-        """Show that `done` of `total` is done. If `total` is 0, the total is unknown."""
+        """Update a step's progress. A `total` of 0 means that the total is unknown."""
         if self._console.is_terminal:
             if step not in self._tasks:
                 self._tasks[step] = self._progress.add_task(step)

@@ -32,7 +32,7 @@ class ServerProcess:
 
         Its log is written to `server.log` beside the data.
 
-        It creates no first token, because the caller creates its own credentials.
+        The server does not create an initial token, because the caller creates its own credentials.
         """
         self.data = data
         self._log = (data.parent / "server.log").open("ab")
@@ -45,7 +45,7 @@ class ServerProcess:
         )
         try:
             self.url = self._read_url()
-        except BaseException:  # the caller gets no object on which to call `stop`
+        except BaseException:  # the caller cannot call `stop` if the constructor fails
             self.stop()
             if self._process.stdout:
                 self._process.stdout.close()
@@ -63,7 +63,7 @@ class ServerProcess:
         return first_line.split(" serves ")[1].split(" ")[0]
 
     def wait_ready(self, seconds: float = _READY_SECONDS) -> Self:
-        """Wait until the server answers writes and searches. Raises Unavailable."""
+        """Wait until the server is ready for writes and searches. Raises Unavailable."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self._process.poll() is None:
             with suppress(httpx2.TransportError), create_client(self.url, timeout=5) as client:
@@ -78,7 +78,7 @@ class ServerProcess:
         raise Unavailable(message)
 
     def kill(self) -> None:
-        """Kill the server without any clean-up, as a power cut would."""
+        """Kill the server without any cleanup, to simulate a crash."""
         self._process.kill()
         self._process.wait()
         self._log.close()

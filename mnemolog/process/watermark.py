@@ -1,4 +1,4 @@
-"""A number that one thread increases, and for which others can wait in their event loops."""
+"""A counter that one thread advances and other threads can await from their event loops."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ import threading
 
 
 class Watermark:
-    """A rising number. `advance` wakes the waiters, without polling."""
+    """An increasing value. `advance` wakes any waiters, so they don't need to poll."""
 
     def __init__(self) -> None:
-        """Start before 0."""
         self._value = -1
         self._lock = threading.Lock()
         self._waiters: list[tuple[int, asyncio.AbstractEventLoop, asyncio.Future[None]]] = []

@@ -1,7 +1,7 @@
-"""Forward requests to the model of the chat route, and stream its responses.
+"""Forward chat requests to the upstream model, and stream its responses.
 
-1. The address and the headers come from the settings alone. Redirects are not followed.
-2. A whole response has a deadline and a size limit, so a model that never ends is cut off.
+1. The address and headers come only from the settings. Redirects are not followed.
+2. Each response has a deadline and a size limit, so an endless response is cut off.
 3. The API key is redacted from the response's body.
 """
 
@@ -22,11 +22,11 @@ _LIMIT_BYTES = 64 << 20
 _CONNECT_SECONDS = 15.0
 _PASSED_HEADERS = ("content-type", "retry-after")
 _LEAST_SECRET_CHARACTERS = 12
-"""A shorter key is redacted only in errors: local servers use a word such as `ollama`, which an answer may contain."""
+"""Shorter keys are only redacted in errors, because local servers use ordinary words such as `ollama`."""
 
 
 class HttpChatModel:
-    """Implements the port `ChatModel`. It belongs to one event loop, and keeps its connections open."""
+    """Implements the `ChatModel` port with persistent connections. Use it on one event loop only."""
 
     def __init__(self, url: str, key: str, timeout: float) -> None:
         """Store the endpoint without connecting. `timeout` limits a whole response, in seconds."""
@@ -36,7 +36,7 @@ class HttpChatModel:
 
     async def send(self, route: str, body: bytes | None) -> _Response:
         """Send a request, and return its response once the headers have arrived. Raises ModelFailure."""
-        # A compressed stream would arrive in blocks.
+        # Disable compression, which would buffer the stream.
         headers = {"content-type": "application/json", "accept-encoding": "identity"}
         headers |= {"authorization": f"Bearer {self._key}"} if self._key else {}
         method = "GET" if body is None else "POST"
@@ -55,7 +55,7 @@ class HttpChatModel:
 
 
 class _Response:
-    """A response whose body is still to be read. `secret` is redacted from it, unless it is empty."""
+    """A response whose body has not been read yet. Any `secret` is redacted from it."""
 
     def __init__(self, response: httpx2.Response, deadline: float, secret: bytes) -> None:
         self._response = response
@@ -67,7 +67,7 @@ class _Response:
         }
 
     async def iterate_body(self) -> AsyncIterator[bytes]:
-        """Yield whole lines, so that neither an event nor the key is split. Raises ModelFailure.
+        """Yield complete lines, so that events and the key are never split. Raises ModelFailure.
 
         The key is redacted.
         """
@@ -101,7 +101,7 @@ class _Response:
 
 @asynccontextmanager
 async def _enforce_deadline(deadline: float) -> AsyncIterator[None]:
-    """Turn a timeout or a failed exchange into ModelFailure, without its cause, which may quote the URL or a header."""
+    """Convert timeouts and HTTP errors to ModelFailure. The cause is dropped, as it may contain the URL or a header."""
     try:
         async with asyncio.timeout_at(deadline):
             yield

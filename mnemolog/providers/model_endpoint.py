@@ -1,8 +1,9 @@
-"""The HTTP client of a model endpoint with OpenAI's protocol, for embeddings and chat alike.
+"""An HTTP client for OpenAI-compatible embedding and chat endpoints.
 
-1. Texts go only to the configured URL, which may have a query. Proxies and certificates follow `http_client`.
-2. A whole response has a timeout and a size limit.
-3. A failure has a reason that is safe to log: the endpoint's own, without the parts that quote a text or the key.
+1. Texts are only sent to the configured URL, which may include a query string. See `http_client` for proxies and
+   certificates.
+2. Each response has a total timeout and a size limit.
+3. Error reasons are safe to log, because any part that quotes a text or the key is removed.
 4. A rate-limited request is retried for up to `RETRY_BUDGET_SECONDS` per call. Beyond that, the caller retries later.
 """
 
@@ -39,7 +40,7 @@ _ERRORS = range(400, 600)
 
 
 class NoReply(MnemologError):
-    """The endpoint has not answered. If it was `reached`, it may have worked on the request."""
+    """The endpoint did not respond. If `reached` is true, it may have processed the request."""
 
     def __init__(self, reason: str, *, reached: bool, timed_out: bool = False) -> None:
         super().__init__(reason)
@@ -48,7 +49,10 @@ class NoReply(MnemologError):
 
 
 class EndpointReply(NamedTuple):
-    """An endpoint's answer. `body` is its JSON, if it has any. An error that came with 200 has the error's status."""
+    """An endpoint's response.
+
+    `body` is its JSON, if any. For an error sent with 200, `status` is the error's status.
+    """
 
     status: int
     text: str
@@ -57,7 +61,7 @@ class EndpointReply(NamedTuple):
 
     @property
     def exceeds_quota(self) -> bool:
-        """Whether the request is larger than a whole minute's quota, so that no waiting helps."""
+        """Whether the request exceeds the per-minute quota, in which case waiting will not help."""
         return self.status == HTTPStatus.TOO_MANY_REQUESTS and "request too large" in self.text.lower()
 
     def choose_retry_delay(self, earlier_retries: int) -> float | None:
@@ -79,7 +83,7 @@ class ModelEndpoint:
     def __init__(
         self, url: str, route: str, key: str, *, wait: float, wait_setting: str, limit_bytes: int, proxies: bool = True
     ) -> None:
-        """Set up the route without connecting. `wait` is the timeout, and `wait_setting` its name in messages."""
+        """Configure the endpoint. `wait` is the timeout, and `wait_setting` is the setting named in timeout errors."""
         self._url = join_route(url, route)
         self._key = key
         self._headers = {"authorization": f"Bearer {key}"} if key else {}
@@ -87,7 +91,7 @@ class ModelEndpoint:
         self._wait_setting = wait_setting
         self._limit_bytes = limit_bytes
         self._proxies = proxies
-        # The connect timeout is shorter, so that an unreachable endpoint can be told from a slow one.
+        # Use a shorter connect timeout, to distinguish an unreachable endpoint from a slow one.
         self._timeout = httpx2.Timeout(wait, connect=min(wait / 2, _CONNECT_SECONDS))
         self._ssl = http_client.create_ssl_context(url)
 
@@ -121,7 +125,7 @@ class ModelEndpoint:
         error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
         parts = [f"it returned status {reply.status}"]
         for name in ("code", "type", "param", "message"):
-            # A validation error continues with the whole request as JSON, which is cut off.
+            # Validation errors can include the whole request as JSON, so cut that off.
             detail = " ".join(str(error.get(name) or "").partition("{")[0].split())[:_REASON_CHARACTERS]
             if detail and detail.isprintable() and not any(_quotes(detail, secret) for secret in secrets):
                 parts.append(f"{name}: {detail}")
@@ -138,7 +142,7 @@ class ModelEndpoint:
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
-        """Turn a failed exchange into NoReply.
+        """Convert timeouts and HTTP errors to NoReply.
 
         The cause is dropped, because a logged traceback would show its message, which may quote the URL or a header.
         """
@@ -158,7 +162,7 @@ class ModelEndpoint:
 
 
 def join_route(url: str, route: str) -> str:
-    """Return the address of a route. The base `url` may end with that route, and may have a query."""
+    """Return a route's URL. The base `url` may already end with the route, and may include a query string."""
     base, separator, query = url.partition("?")  # Azure has its version in the query.
     return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{separator}{query}"
 
@@ -169,7 +173,7 @@ def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:
     with suppress(ValueError, RecursionError):
         body = json.loads(text)
     status = response.status_code
-    # A router sends its status before it has asked the provider, and the provider's failure afterwards.
+    # Routers can send a success status first, and then report the provider's failure in the body.
     if response.is_success and (error := _find_error(body)):
         code = error.get("code")
         status = code if isinstance(code, int) and code in _ERRORS else HTTPStatus.BAD_GATEWAY.value
@@ -177,7 +181,7 @@ def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:
 
 
 def _find_error(body: Any) -> Json | None:
-    """Return the error in a response's JSON, wherever its server has put it, or None."""
+    """Return the error in a JSON response, or None. Its location depends on the server."""
     match body:
         case {"error": str(message)} | {"detail": str(message)} if message:
             return {"message": message}
@@ -192,13 +196,13 @@ def _find_error(body: Any) -> Json | None:
 
 
 def _quotes(detail: str, secret: str) -> bool:
-    """Tell whether `detail` has a secret whole, or any `_QUOTE_CHARACTERS` consecutive characters of it."""
+    """Return whether `detail` contains the secret, or any `_QUOTE_CHARACTERS` consecutive characters of it."""
     starts = range(len(detail) - _QUOTE_CHARACTERS + 1)
     return secret in detail or any(detail[start : start + _QUOTE_CHARACTERS] in secret for start in starts)
 
 
 def explain_unreachable(error: BaseException) -> str:
-    """Return why a connection has failed, without the error's message, which may quote the address."""
+    """Describe a connection failure without using the error's message, which may contain the address."""
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
@@ -208,7 +212,7 @@ def explain_unreachable(error: BaseException) -> str:
 
 
 def _parse_retry_after(headers: Mapping[str, str]) -> float | None:
-    """Return the delay in the Retry-After header, which may also be a date; None if it is missing or invalid."""
+    """Return the delay in the Retry-After header, which may also be a date, or None if it is missing or invalid."""
     text = headers.get("retry-after", "")
     with suppress(ValueError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()

@@ -1,6 +1,6 @@
-"""Identify a folder's project, and store whether the person has switched memory off there.
+"""Identify a folder's project, and record whether the user has turned memory off for it.
 
-The hooks of coding agents and the import of their transcripts both use this module.
+This is used by both the coding agent hooks and the transcript importer.
 """
 
 from __future__ import annotations
@@ -17,17 +17,16 @@ _NAME_CHARACTERS = 60
 
 
 def find_work_tree(folder: Path) -> Path:
-    """Return the top of the Git work tree in which a folder is, or else the folder.
+    """Return the root of the Git work tree that contains a folder, or the folder itself if there is none.
 
-    A repository in the home folder itself is ignored: it holds dotfiles, and does not make everything below it one
-    project.
+    A repository at the home folder is ignored, because it usually holds dotfiles rather than one large project.
     """
     folder = Path(os.path.realpath(folder))
-    home = Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 -- it does not raise without a home
+    home = Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 -- does not raise if there is no home folder
     for candidate in (folder, *folder.parents):
         if candidate == home:
             break
-        if os.path.exists(candidate / ".git"):  # noqa: PTH110 -- it does not raise for a folder of another user
+        if os.path.exists(candidate / ".git"):  # noqa: PTH110 -- does not raise for another user's folder
             return candidate
     return folder
 
@@ -36,8 +35,8 @@ def find_project(folder: Path) -> Path:
     """Return the folder that all work trees of a project share: the main work tree, or the bare repository."""
     root = find_work_tree(folder)
     try:
-        # In a linked work tree, `.git` is a file that names a folder, whose `commondir` leads to the repository. In the
-        # main work tree it is a folder, so the read fails.
+        # In a linked work tree, `.git` is a file that points to a folder whose `commondir` gives the repository. In the
+        # main work tree, `.git` is a folder, so the read fails.
         git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
         common_folder = (git_folder / os.fsdecode((git_folder / "commondir").read_bytes()).strip()).resolve()
     except (OSError, ValueError):
@@ -46,21 +45,21 @@ def find_project(folder: Path) -> Path:
 
 
 def name_project(folder: Path) -> str:
-    """Return the agent of the project in which a folder is."""
+    """Return the agent name for the project that contains a folder."""
     return name_agent(find_project(folder))
 
 
 def name_agent(project: PurePath) -> str:
-    """Return the agent of a project, which need not be on this machine: its name, and a digest of its path."""
+    """Return a project's agent name, built from its name and a hash of its path. The path need not exist."""
     name = "".join(filter(str.isprintable, project.name.removesuffix(".git")))[:_NAME_CHARACTERS]
     return f"{PROJECT_PREFIX}{name}-{_hash_path(project)[:8]}"
 
 
 def find_switched_off(folder: Path) -> Path | None:
-    """Return the folder's project, or a folder above, if the memory is switched off there."""
+    """Return the project or parent folder for which memory is turned off, if any."""
     try:
         switches = _locate_switches()
-    except ModuleNotFoundError:  # An import into a server needs no extra, and without one there are no hooks.
+    except ModuleNotFoundError:  # Without any extras installed, there can be no hooks.
         return None
     if not switches.is_dir():
         return None
@@ -70,7 +69,7 @@ def find_switched_off(folder: Path) -> Path | None:
 
 
 def switch_off(project: Path) -> None:
-    """Switch the memory off in a project. Nothing is written into the project. Raises OSError."""
+    """Turn memory off for a project, without writing anything inside it. Raises OSError."""
     make_private_folder(_locate_switches())
     (_locate_switches() / _hash_path(project)).write_bytes(os.fsencode(project) + b"\n")
 
@@ -81,7 +80,7 @@ def switch_on(project: Path) -> None:
 
 
 def _locate_switches() -> Path:
-    """Return the folder with one file for each project that is switched off, named by the hash of its path."""
+    """Return the folder that holds a marker file for each disabled project, named by the hash of its path."""
     return locate_user_folder("config") / "hooks-off"
 
 

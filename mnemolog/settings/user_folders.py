@@ -11,7 +11,7 @@ _LINUX_DEFAULTS = {"config": ".config", "state": ".local/state"}
 
 
 def locate_user_folder(kind: Literal["config", "state"]) -> Path:
-    """Return mnemolog's folder of this kind, as platformdirs names it."""
+    """Return mnemolog's config or state folder, matching the location that platformdirs uses."""
     if sys.platform == "linux":
         if (base := Path(os.environ.get(f"XDG_{kind.upper()}_HOME", ""))).is_absolute():
             return base / "mnemolog"

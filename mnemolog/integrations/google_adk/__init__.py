@@ -5,10 +5,10 @@
 
     runner = Runner(..., memory_service=MnemologMemoryService("./memory", as_conversations=True))
 
-1. Each app is an agent and only searches its own memories. With `agent=`, several apps share theirs.
-2. With `as_conversations`, a session becomes a conversation. Otherwise, each event with a text becomes a memory.
+1. Each app is a separate agent with its own memories. Pass `agent=` to share memories between apps.
+2. With `as_conversations`, each session becomes a conversation. Otherwise, each text event becomes a memory.
 3. A session may be added repeatedly. An event is stored once, even if it has been erased since.
-4. Deleting erases data. `Memory.forget` erases a user's data of all apps.
+4. Deleting a memory erases it. `Memory.forget` erases a user's data across all apps.
 """
 
 from mnemolog.integrations.google_adk.service import MnemologMemoryService

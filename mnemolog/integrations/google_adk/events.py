@@ -18,7 +18,7 @@ _LIVE_AGE = timedelta(hours=1)
 
 
 def select_accepted(events: Sequence[Event]) -> list[Event]:
-    """Return the complete events, without errors and the invocations that got nothing but an error."""
+    """Return the complete events, excluding errors and invocations that produced only an error."""
     complete = [event for event in events if not (event.partial or _is_error(event))]
     answered_ids = {event.invocation_id for event in complete if event.author != "user" and has_words(event)}
     stopped_ids = {event.invocation_id for event in events if _is_error(event)} - answered_ids
@@ -26,7 +26,7 @@ def select_accepted(events: Sequence[Event]) -> list[Event]:
 
 
 def drop_rewound(events: Sequence[Event]) -> list[Event]:
-    """Return the events that no rewind has taken back. A rewind can itself be taken back by a later one."""
+    """Return the events that have not been rewound. A later rewind can cancel an earlier one."""
     first_event_numbers: dict[str, int] = {}
     for number, event in enumerate(events):
         first_event_numbers.setdefault(event.invocation_id, number)
@@ -45,7 +45,7 @@ def drop_rewound(events: Sequence[Event]) -> list[Event]:
 
 
 def extract_text(content: types.Content | None) -> str:
-    """Return the text of a content, without reasoning and tool calls."""
+    """Extract the text from a content object, excluding reasoning and tool calls."""
     return repair_text("\n".join(part.text for part in _list_parts(content) if part.text and not part.thought))
 
 
@@ -59,8 +59,8 @@ def describe_event(
 ) -> list[dict[str, Any]]:
     """Convert an event to messages for `Conversation.sync`: its tool results, then its text and tool calls."""
     common_fields: dict[str, Any] = {"metadata": metadata, "is_new": True}
-    # A message with an explicit timestamp counts as imported, and background learning would skip it. So only old events
-    # get one.
+    # Only set timestamps on old events, because timestamped messages count as imported and are skipped by background
+    # learning.
     if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
         common_fields["created"] = time.isoformat()
 
@@ -79,7 +79,7 @@ def describe_event(
 
 
 def _describe_results(event: Event) -> list[dict[str, Any]]:
-    """Return a message for each tool result. One without the id of its call names its tool instead."""
+    """Return one message per tool result. Results without a call id use the tool's name instead."""
     messages = []
     for number, result in enumerate(event.get_function_responses()):
         message: dict[str, Any] = {

@@ -1,6 +1,7 @@
-"""Find out what an answer was given. ADK tells a memory service neither the session nor the invocation of a search.
+"""Work out which search results an answer used. ADK does not pass a search's session or invocation to the service.
 
-`preload_memory` searches for the invocation's question, and `load_memory` for its call's `query`. The session has both.
+We match by query text: `preload_memory` searches for the question, and `load_memory` for its `query` argument. Both
+appear in the session.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class _Search(NamedTuple):
 
 
 class SearchLog:
-    """The last searches of a service. It keeps no text, because no erasure would reach it."""
+    """A service's recent searches. No text is kept, because it could not be erased."""
 
     def __init__(self) -> None:
         self._searches: deque[_Search] = deque(maxlen=_MAX_SEARCHES)
@@ -49,13 +50,13 @@ class SearchLog:
     def find_given(
         self, user: str, agent: str, session_id: str, events: Sequence[Event]
     ) -> dict[str, list[dict[str, Any]]]:
-        """Return by event id what each reply was given, without the messages of its own session."""
+        """Return each reply's sources by event id, excluding messages from the same session."""
         searches = defaultdict(list)
         for search in self._searches.copy():  # Another thread may append.
             if search.owner == (user, agent):
                 searches[search.query_hash].append(search)
 
-        # By invocation: when it began, and an ordered set of the ids and versions that its searches have found.
+        # Track each invocation's start time, and the ids and versions found by its searches, in order.
         start_times: dict[str, float] = {}
         sources: dict[str, dict[tuple[str, int], None]] = defaultdict(dict)
         given = {}

@@ -1,4 +1,4 @@
-"""The memory service, and what its searches return."""
+"""The ADK memory service, and the conversion of its search results."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ class MnemologMemoryService(BaseMemoryService):
         memories: Sequence[MemoryEntry],
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        """Store memories. An `id` selects a memory of this person to replace, or else becomes the new memory's key."""
+        """Store memories. An `id` replaces this user's matching memory, or else becomes the new memory's key."""
         agent = self._agent or app_name
         for entry in memories:
             existing = await self._find(user_id, agent, entry.id)
@@ -166,8 +166,8 @@ class MnemologMemoryService(BaseMemoryService):
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id.
 
-        With `as_conversations`, the id may be that of a message which a search has found. With `retire`, that raises
-        Invalid, because a message cannot be retired.
+        With `as_conversations`, the id can also refer to a message from a search result. If `retire` is set, this
+        raises Invalid, because messages cannot be retired.
         """
         agent = self._agent or app_name
         if entry := await self._find(user_id, agent, memory_id):
@@ -179,7 +179,7 @@ class MnemologMemoryService(BaseMemoryService):
                 if self._retire and (message.user, message.agent) == (user_id, agent):
                     detail = "a message cannot be retired; undo it, or erase it with `delete_message`"
                     raise Invalid(detail)
-                await conversation.delete_message(memory_id)  # Another user's or agent's message is not found.
+                await conversation.delete_message(memory_id)  # Other owners' messages raise NotFound.
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
@@ -195,7 +195,7 @@ class MnemologMemoryService(BaseMemoryService):
             _log.warning(_GONE_WARNING)
 
     async def _find(self, user: str, agent: str, name: str | None) -> Entry | None:
-        """Return the user's memory whose id, or else whose key, is `name`."""
+        """Find the user's memory by id, falling back to its key."""
         if not name:
             return None
         return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)
@@ -236,8 +236,9 @@ def _shared_to_entry(item: ContextItem, timezone: str | None) -> MemoryEntry:
 
 
 def _to_memory_entry(entry: Entry, timezone: str | None) -> MemoryEntry:
-    """Convert a memory for ADK. One that was added under the caller's own id is returned with that id."""
-    texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}  # others write, too
+    """Convert a memory for ADK, preserving any id that the caller chose."""
+    # May be from another writer.
+    texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}
     return MemoryEntry(
         id=entry.key if entry.key and texts.get("memory_id") == entry.key else entry.id,
         content=types.Content(role=texts.get("role", _DEFAULT_ROLE), parts=[types.Part(text=entry.text)]),

@@ -1,9 +1,9 @@
 """Store the events of one session, as messages or as memories.
 
-ADK adds a whole session after each turn. A receipt for each event keeps an erased one from being stored again.
+ADK adds the whole session after each turn. A sync marker for each event prevents erased events from being stored again.
 
-A *ref* is the event's id as a message has it, and a *receipt* records that a ref was stored. A message is *gone* if it
-was undone or erased.
+A *ref* is the event id stored with a message, and a *sync marker* records that a ref was stored. A message is *gone* if
+it was undone or erased.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from mnemolog.integrations.google_adk.events import describe_event, extract_text
 from mnemolog.integrations.google_adk.searches import SearchLog
 
 _NO_SESSION = "events"
-"""The conversation of the events that are added without a session's id."""
+"""The conversation name for events added without a session id."""
 
 
 class SessionWriter:
-    """Stores events of a session, each once."""
+    """Stores each event of a session exactly once."""
 
     def __init__(self, memory: AsyncMemory, user: str, agent: str, session_id: str | None) -> None:
         self._memory = memory
@@ -42,7 +42,7 @@ class SessionWriter:
         earlier, new = await self._split_unknown(events)
         earlier_ids = {event.id for event in earlier}
         given = searches.find_given(self._user, self._agent, self._address["name"], events)
-        # The whole session is sent after each turn, so the answers that are stored go without their sources.
+        # The whole session is sent after each turn, so omit the sources of answers that are already stored.
         stored_ids = {event.id for event in events if has_words(event)} - {event.id for event in new}
 
         messages = []
@@ -56,16 +56,16 @@ class SessionWriter:
         for refs in split_batches(rewound_refs, turns.MOST_HELD):
             await self._memory.send(turns.sync([], discarded=refs, **self._address))
 
-        # Only a rewind that was taken back needs `is_whole`. Otherwise, an outdated session would look like a fork.
+        # `is_whole` is only needed to cancel a rewind. Otherwise it would make an outdated session look like a fork.
         states = await self._sync(messages, store=True, is_whole=bool(rewound))
         return sum(held.state == "gone" for held in states)
 
     async def store_memories(self, events: Sequence[Event], metadata: Mapping[str, Any]) -> None:
-        """Store the events' texts as memories, one after another, so that a failure leaves no gap."""
+        """Store the events as memories sequentially, so that a failure leaves no gaps."""
         earlier, new = await self._split_unknown(events)
         for event in new:
             await self._add_memory(event, metadata)
-        # With `was_stored`, this stores only the receipts, and no messages.
+        # With `was_stored`, this stores only the sync markers.
         await self._sync([_make_stub(event) | {"was_stored": True} for event in (*earlier, *new)], store=True)
 
     def make_key(self, event: Event) -> str:
@@ -73,9 +73,9 @@ class SessionWriter:
         return f"{self._session_id}/{event.id}"
 
     async def _split_unknown(self, events: Sequence[Event]) -> tuple[list[Event], list[Event]]:
-        """Split the text events that have no receipt into those already stored and new ones.
+        """Split the text events without a sync marker into those that are already stored and those that are new.
 
-        Releases up to 0.3.0 kept no receipts. An event before the last one that has a memory was stored, too.
+        Releases up to 0.3.0 wrote no markers, so any event before the last one with a memory counts as stored.
         """
         spoken = [*{event.id: event for event in events if has_words(event)}.values()]
         states = await self._sync([*map(_make_stub, spoken)])
@@ -89,7 +89,7 @@ class SessionWriter:
     async def _sync(
         self, messages: Sequence[Mapping[str, Any]], *, store: bool = False, is_whole: bool = False
     ) -> list[turns.HeldState]:
-        """Compare messages with the conversation in batches, and return their states. Only the last can show a fork."""
+        """Sync messages in batches, and return their states. Only the last batch can detect a fork."""
         states: list[turns.HeldState] = []
         for batch in split_batches(messages, turns.MOST_HELD):
             is_last = len(states) + len(batch) == len(messages)
@@ -99,7 +99,7 @@ class SessionWriter:
         return states
 
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
-        """Store an event's text. For a day, the idempotency key also blocks it after its person has been erased."""
+        """Store an event's text. The idempotency key prevents it from returning for a day after its user is erased."""
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
         fields = {"author": event.author, "role": event.content.role if event.content else None}
@@ -117,5 +117,5 @@ class SessionWriter:
 
 
 def _make_stub(event: Event) -> dict[str, Any]:
-    """Return a stub that is matched by ref alone. Its role is `user`, so its state depends on no other message."""
+    """Return a stub that is matched only by ref. The `user` role makes its state independent of other messages."""
     return {"role": "user", "text": "[message]", "ref": make_ref(event.id), "is_new": True}

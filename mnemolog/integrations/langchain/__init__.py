@@ -1,15 +1,16 @@
-"""A middleware for LangChain's `create_agent`: it stores each chat, and gives the model what fits the question.
+"""Middleware for LangChain's `create_agent` that stores each chat and adds relevant context to each question.
 
     from langchain.agents import create_agent
     from mnemolog.integrations.langchain import MnemologMiddleware
 
     agent = create_agent(model, middleware=[MnemologMiddleware("./memory", user="ann", search_tool=True)])
 
-1. Questions and steps are stored as the model gets them, and the answer as the run returns it, wherever the middleware
-   stands in the list. A sub-agent's chat and LangChain's own messages are not stored.
-2. The context goes into the model's request only. The graph's state keeps ids, so no checkpoint has recalled text.
-3. The thread is compared with its conversation before each model call. What a fork has left behind is abandoned, and
-   the model gets a placeholder for each message that was undone or erased.
+1. Questions and steps are stored as the model sees them, and the answer as the run returns it, regardless of middleware
+   order. Sub-agent chats and LangChain's own messages are not stored.
+2. The context is only added to the model request. The graph state stores ids, so checkpoints never contain recalled
+   text.
+3. The thread is synced with its conversation before each model call. Messages left behind by a fork are abandoned, and
+   undone or erased messages are replaced with placeholders.
 """
 
 from mnemolog.integrations.langchain.middleware import MnemologMiddleware

@@ -1,7 +1,7 @@
-"""Keep the prompt caches working that are written only at a cache breakpoint.
+"""Add breakpoints for providers that only write their prompt cache at a breakpoint.
 
-The provider puts one on the last message. No later request repeats a question together with its context, so the history
-needs some, too: for Anthropic on the message before the question, and for OpenAI on the two previous questions.
+The provider marks the last message, but that question's context is absent from later requests. We therefore also mark
+the message before the question for Anthropic, and the two previous questions for OpenAI.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mnemolog.domain.chat.model_apis.caching import add_openai_breakpoints
 _CACHE_CONTROL = "cache_control"
 _ROLES = {"human": "user", "ai": "assistant", "tool": "tool"}
 _MOST_OTHER_BREAKPOINTS = 1
-"""A request may have four breakpoints. The setting, the tools and this module take one each."""
+"""A request allows four breakpoints. The cache setting, the tools and this module each use one."""
 
 
 def count_breakpoints(messages: Iterable[BaseMessage | None]) -> int:
@@ -32,12 +32,12 @@ def count_breakpoints(messages: Iterable[BaseMessage | None]) -> int:
 
 
 def choose_cache_control(settings: Mapping[str, Any], other_breakpoints: int) -> Any:
-    """Return the breakpoint that a request's settings ask for; None if there is none, or no room for it."""
+    """Return the breakpoint requested by the settings, or None if there is none or the limit is reached."""
     return settings.get(_CACHE_CONTROL) if other_breakpoints <= _MOST_OTHER_BREAKPOINTS else None
 
 
 def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[AnyMessage]:
-    """Return the messages with a breakpoint on the last text block. Anthropic allows none on reasoning or blanks."""
+    """Add a breakpoint to the last text block. Anthropic does not allow them on reasoning or blank text."""
     cacheable = list(messages)
     for place, message in reversed([*enumerate(messages)]):
         content = [message.content] if isinstance(message.content, str) else message.content
@@ -53,7 +53,7 @@ def add_breakpoint(messages: Sequence[AnyMessage], cache_control: Any) -> list[A
 
 
 def add_question_breakpoints(request: ModelRequest[Any]) -> ModelRequest[Any]:
-    """Return a request with OpenAI's breakpoints, if its settings or its model name that cache."""
+    """Add OpenAI cache breakpoints to a request, if its settings or model enable that cache."""
     fields = vars(request.model)
     option_sources = (request.model_settings, fields, fields.get("model_kwargs"), fields.get("extra_body"))
 

@@ -26,7 +26,7 @@ _COMPARED_STEP_CHARACTERS = 2_000
 
 
 def is_step(message: object) -> bool:
-    """Tell whether a message calls a tool, or is a tool's result."""
+    """Return whether a message calls a tool, or is a tool's result."""
     return isinstance(message, ToolMessage) or (isinstance(message, AIMessage) and bool(message.tool_calls))
 
 
@@ -79,7 +79,7 @@ def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]
 def hide_gone(
     messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], gone_ids: Container[str]
 ) -> list[AnyMessage]:
-    """Return `messages`, which middleware derived from `chat`, with a placeholder for each one that is gone."""
+    """Replace undone or erased messages with placeholders. `messages` is `chat` after middleware has processed it."""
     places = {place for place, message in enumerate(messages) if message.id in gone_ids}
     if gone_places := {place for place, message in enumerate(chat) if message.id in gone_ids}:
         places |= _find_rebuilt_copies(messages, chat, gone_places)
@@ -87,7 +87,7 @@ def hide_gone(
 
 
 def _find_rebuilt_copies(messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], originals: set[int]) -> set[int]:
-    """Return where middleware has copied the messages at the indexes `originals` of `chat`, without their ids."""
+    """Find the copies that middleware made, without ids, of the messages at the `originals` indexes in `chat`."""
     chat_ids = {message.id for message in chat}
     rebuilt = {place for place, message in enumerate(messages) if message.id not in chat_ids}
     if not rebuilt:
@@ -125,5 +125,5 @@ def _describe(message: BaseMessage) -> dict[str, Any]:
 
 
 def _get_step_key(step: BaseMessage) -> str | None:
-    """Return a key that survives when middleware rebuilds a step. The last steps have one reply, which needs none."""
+    """Return a key that is preserved when middleware rebuilds a step. There is only one reply, so its key is None."""
     return step.tool_call_id if isinstance(step, ToolMessage) else None

@@ -27,13 +27,13 @@ _HANDLER_NAME = "_execute_model"
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
 _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
-"""A model with fallbacks calls each in a task of its own, which has neither the agent's stack nor the chain's id."""
+"""A model with fallbacks runs each one in its own task, without the agent's stack or the chain's id."""
 
 
 class _AnsweredCall(NamedTuple):
     request: list[BaseMessage]
     is_agents: bool
-    """Whether the agent itself made the call, and not a middleware."""
+    """Whether the call came from the agent rather than from middleware."""
     reply: BaseMessage
 
 
@@ -47,17 +47,17 @@ class ModelCalls(BaseCallbackHandler):
         self._prompt = prompt
         self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
-        """By LangChain's run id, whether the agent itself has started a chain or a model call, and not a middleware."""
+        """Whether each chain or model call came from the agent rather than from middleware, by run id."""
         self._requests: dict[UUID, list[BaseMessage]] = {}
         self._answered: list[_AnsweredCall] = []
         self._has_agents_reply = False
-        """Whether a chain of the agent has ended, even if no model call within it was reported."""
+        """Whether one of the agent's chains has ended, even if it reported no model call."""
         self.cache_control: Any = None
-        """The breakpoint for a provider's cache that the agent's last request has asked for."""
+        """The cache breakpoint requested by the agent's last request."""
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Receive LangChain's callbacks for the calls within the block."""
+        """Receive LangChain's callbacks for calls made inside the `with` block."""
         token = _observer.set(self)
         try:
             yield
@@ -97,12 +97,12 @@ class ModelCalls(BaseCallbackHandler):
             self._answered.append(_AnsweredCall(self._requests[run_id], self._is_agents[run_id], generation.message))
 
     def find_request(self, response: ModelResponse[Any]) -> list[BaseMessage] | None:
-        """Return the request that a response answers; None if middleware has written the response without the model."""
+        """Return the request that produced a response, or None if middleware responded without the model."""
         reply_ids = {message.id for message in response.result} - {None}
         for call in reversed(self._answered):
             if call.reply.id not in reply_ids:
                 continue
-            # Middleware may send the request to a model by itself. With other instructions, the reply may be a refusal.
+            # Middleware may call a model itself. If it changed the instructions, the reply may be a refusal.
             if call.is_agents or not can_see_caller() or self._prompt.is_unchanged_in(call.request):
                 return call.request
         return next((call.request for call in reversed(self._answered) if call.is_agents), None)
@@ -133,7 +133,7 @@ class ModelCalls(BaseCallbackHandler):
         return self._is_agents[details["run_id"]]
 
     async def _try_storing(self, messages: list[BaseMessage]) -> None:
-        with suppress(MnemologError):  # Retried after the call, where a failure cannot be mistaken for the model's.
+        with suppress(MnemologError):  # This is retried after the call, where it won't look like a model error.
             await self._store(messages)
 
 
@@ -158,14 +158,14 @@ def can_see_caller() -> bool:
 
 
 def _is_written_by_model(message: BaseMessage) -> bool:
-    """Tell whether a message has a provider's metadata, or the id that LangChain gives to a reply without one."""
+    """Return whether a message has provider metadata, or an id that LangChain generated for a model reply."""
     return bool(message.response_metadata) or (message.id or "").startswith(LC_ID_PREFIX)
 
 
 def _is_called_by_agent() -> bool:
-    """Tell whether the innermost handler of `create_agent` is on the stack, so that all middleware has let a call pass.
+    """Return whether the innermost `create_agent` handler is on the stack, meaning that all middleware has run.
 
-    A guard can send the same messages to the same model, and LangChain reports nothing that tells the calls apart.
+    A guard can send the same messages to the same model, and LangChain offers no other way to distinguish the calls.
     """
     frame = inspect.currentframe()
     while frame:

@@ -1,4 +1,4 @@
-"""The search tool as LangChain takes it. `_look_ups.py` says why the tool itself returns only a placeholder."""
+"""The search tool for LangChain. See `_look_ups.py` for why it returns only a placeholder."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SEARCH_TOOL = StructuredTool(name=NAME, description=DESCRIPTION, args_schema=SCH
 
 
 def is_placeholder(message: BaseMessage) -> bool:
-    """Tell whether a message is the search tool's result. A call that a guard has rejected has another."""
+    """Return whether a message is the search tool's placeholder. Calls rejected by a guard have a different result."""
     return isinstance(message, ToolMessage) and message.text == NOT_STORED
 
 
@@ -28,11 +28,11 @@ def list_look_ups(steps: Sequence[BaseMessage]) -> dict[str, str]:
 
 
 def show_found(step: AnyMessage, found: Mapping[str, Context]) -> AnyMessage:
-    """Return a placeholder's copy with what its call has found, and any other step as it is."""
+    """Replace a placeholder with its search results. Other steps are returned unchanged."""
     context = found.get(get_call_id(step))
     return step.model_copy(update={"content": context.text}) if context and is_placeholder(step) else step
 
 
 def get_call_id(message: BaseMessage) -> str:
-    """Return the id of the call whose result a message is, or ""."""
+    """Return a tool result's call id, or "" for other messages."""
     return message.tool_call_id if isinstance(message, ToolMessage) else ""

@@ -1,4 +1,4 @@
-"""Store a run's turn, and compare its thread with the conversation. The graph's state keeps only ids of the turn.
+"""Store a run's turn, and sync its thread with the conversation. The graph state stores only ids.
 
 A *thread* is LangGraph's history of a chat, and a *fork* continues it from an earlier checkpoint. A *step* is a reply
 that calls tools, or a tool's result. A message is *gone* if it was undone or erased.
@@ -32,7 +32,7 @@ _log = logging.getLogger("mnemolog.integrations")
 
 
 class OpenTurn(TypedDict):
-    """`question` is the id of the stored question; None if the run has none. Older checkpoints lack the later keys."""
+    """A turn's state. `question` is the stored question's id, if any. Older checkpoints lack the optional keys."""
 
     conversation: str
     user: str
@@ -42,15 +42,15 @@ class OpenTurn(TypedDict):
     message_id: NotRequired[str | None]
     """LangChain's id of the question."""
     earlier_ids: NotRequired[list[str]]
-    """LangChain's ids of the messages that the user has sent together with the question."""
+    """LangChain's ids for other messages that the user sent along with the question."""
     must_store_question: NotRequired[bool]
-    """The run has a question that `TurnWriter.store_request` has yet to store."""
+    """Whether `TurnWriter.store_request` still needs to store the question."""
     is_answered: NotRequired[bool]
-    """The model's last reply was final. Otherwise, the run's last message is LangChain's or a tool's."""
+    """Whether the model's last reply was final. If not, the last message is from LangChain or a tool."""
     digest: NotRequired[str | None]
     stale_steps: NotRequired[int]
     found_digests: NotRequired[list[str]]
-    """With `digest` and `stale_steps`, the saved fields of the turn's `SteadyContext`."""
+    """This field, `digest` and `stale_steps` are saved from the turn's `SteadyContext`."""
 
 
 class TurnWriter:
@@ -64,7 +64,7 @@ class TurnWriter:
         self._address = {"name": turn["conversation"], "user": turn["user"], "agent": agent}
         self._chat: Sequence[BaseMessage] = ()
         self._stored_ids: dict[str | None, str] = {}
-        """The ids of the stored messages by LangChain's ids."""
+        """Maps LangChain's message ids to mnemolog's."""
         self._unstored_steps: list[BaseMessage] = []
         self.gone_ids: set[str] = set()
         """LangChain's ids of the messages that were undone or erased."""
@@ -91,7 +91,7 @@ class TurnWriter:
             self.turn["question"] = None
 
     async def has_left_all_behind(self) -> bool:
-        """Tell whether a run brings only new questions to a conversation that has messages."""
+        """Return whether a run contains only new questions, although its conversation already has messages."""
         has_history = self._stored_ids or self.gone_ids or any(isinstance(held, AIMessage) for held in self.run.chat)
         if has_history or not self.turn.get("must_store_question"):
             return False
@@ -100,15 +100,15 @@ class TurnWriter:
     async def recall(
         self, query: str, messages: Sequence[BaseMessage], timezone: str | None, options: ContextOptions
     ) -> Context:
-        """Return the context for a request, without the `messages` that the request has."""
+        """Return the context for a request, excluding the `messages` that it already contains."""
         stored = [message for message in messages if message.id in self._stored_ids]
 
-        # Count the request's messages that the conversation already has. The run's new questions are not among them.
+        # Count the request's messages that are already stored, which excludes the run's new questions.
         question_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
         unstored_count = len(question_ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
         skip_count = sum(is_spoken(message) or message.id in self._stored_ids for message in messages) - unstored_count
 
-        # A count alone falls short if an abandoned branch lies between the messages.
+        # Also exclude by id, because the count is too low if an abandoned branch lies between the messages.
         exclude = [{"id": self._stored_ids[message.id], "version": 1} for message in stored if is_spoken(message)]
         request = recall.get_context(
             query,
@@ -125,10 +125,10 @@ class TurnWriter:
     async def look_up(
         self, steps: Sequence[BaseMessage], context: Context, timezone: str | None, options: ContextOptions
     ) -> dict[str, Context]:
-        """Return what the search tool's calls among the `steps` find, by call id."""
+        """Run the search tool calls in `steps`, and return their results by call id."""
         calls = list_look_ups(steps)
         question_id = self.turn["question"]
-        if calls and question_id is None:  # A sub-agent searches within the turn of the agent that has called it.
+        if calls and question_id is None:  # A sub-agent searches within its caller's turn.
             last = await self.conversation.messages(last=1, withdrawn=False)
             question_id = last[0].id if last else None
 
@@ -143,13 +143,13 @@ class TurnWriter:
                     await self._store_question(message_id, content)
             self.turn["must_store_question"] = False
 
-        # After an interrupt, the first step was written with texts that are no longer known.
+        # After an interrupt, the texts used for the first step are no longer available.
         texts = self.run.texts or self._list_given_texts()
         await self._store_replies(history.describe_steps(self._unstored_steps, messages), texts)
         self._unstored_steps = []
 
     async def store_output(self, output: Mapping[str, Any]) -> None:
-        """Store the answer in a run's output, or the steps with which a tool has ended the run."""
+        """Store the answer from a run's output, or the final steps if a tool ended the run."""
         chat = output.get("messages") or []
         last = next(reversed(chat), None)
         if not self.turn.get("is_answered", True):
@@ -170,7 +170,7 @@ class TurnWriter:
         await self._store_replies([answer], self._list_given_texts())
 
     def _find_new_ids(self, chat: Sequence[BaseMessage]) -> set[str | None]:
-        """Return LangChain's ids of what this model call may add: the last steps, and the unanswered questions."""
+        """Return the ids of messages that this call may store: the last steps and the unanswered questions."""
         new_ids = {step.id for step in history.list_last_steps(chat)}
         if self.turn.get("must_store_question"):
             input_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
@@ -180,7 +180,7 @@ class TurnWriter:
 
     async def _fetch_states(self, entries: Sequence[dict[str, Any]], *, has_thread: bool) -> list[turns.HeldState]:
         """Compare a thread's messages with the conversation, and return the state of each, in order."""
-        # A run looks for a fork only once: a later agent of the same run may lack an earlier one's answer.
+        # Check for a fork only once per run, because a later agent may not see an earlier agent's answer.
         name = self.conversation.name
         detects_fork = has_thread and not self.run.is_in_tool and name not in self.run.followed_threads
 
@@ -224,7 +224,7 @@ class TurnWriter:
     async def _store_question(self, message_id: str, content: str | list[Any]) -> None:
         """Store a question, unless a retried or forked run has already stored it.
 
-        If the stored question has another text, and the run follows this thread, the new question is stored as its
+        If the stored question has different text and the run follows this thread, the new question is stored as an
         edit.
         """
         metadata = {REF: make_ref(message_id)} if message_id else {}
@@ -263,7 +263,10 @@ class TurnWriter:
                 )
 
     def _list_given_texts(self) -> dict[str, str | None]:
-        """Return the given items' texts by id. The state has no texts, so those from before an interrupt are None."""
+        """Return the source texts by id.
+
+        Texts from before an interrupt are None, because the state does not store them.
+        """
         return {source["id"]: self.run.texts.get(source["id"]) for source in self.turn["given"]}
 
     def _make_key(self, *parts: object) -> str:
@@ -273,5 +276,5 @@ class TurnWriter:
 
 
 def _split_from_end(entries: Sequence[dict[str, Any]]) -> list[list[dict[str, Any]]]:
-    """Split entries into requests, newest request first. In twos, [1, 2, 3, 4, 5] gives [4, 5], [2, 3] and [1]."""
+    """Split entries into batches, newest first. For example, [1, 2, 3, 4, 5] in twos gives [4, 5], [2, 3], [1]."""
     return [batch[::-1] for batch in split_batches(reversed(entries), turns.MOST_HELD)]

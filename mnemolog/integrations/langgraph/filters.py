@@ -1,9 +1,9 @@
 """Evaluate LangGraph's filters.
 
-They treat lists and types differently from our conditions, which therefore only prefilter.
+They handle lists and types differently from our conditions, so the server can only prefilter.
 
-A filter looks like `{"topic": "food", "score": {"$gte": 3}}`. `narrow_filter` makes the server's condition, which may
-accept too much, but must never reject a match. `matches_filter` then decides on the client.
+A filter looks like `{"topic": "food", "score": {"$gte": 3}}`. `narrow_filter` builds the server-side condition, which
+may accept too much but must never reject a match. `matches_filter` then applies the exact filter on the client.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def matches_filter(found: Any, wanted: Any) -> bool:
 
 
 def _get_field(value: Any, name: str) -> Any:
-    """Return a field by its exact name, or else by a path such as `address.city`; None if it is missing."""
+    """Return a field by its exact name, or else by a path such as `address.city`, or None if it is missing."""
     if name in value:
         return value[name]
     for step in name.split("."):
@@ -64,7 +64,7 @@ def _compare(value: Any, operator_name: str, operand: Any) -> bool:
 
 
 def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[str, Any]:
-    """Return a condition on the metadata that all matching values meet. It ignores the `skipped` fields."""
+    """Return a metadata condition that every matching value satisfies, ignoring the `skipped` fields."""
     all_conditions = (
         condition for name, field in wanted.items() if name not in skipped for condition in _narrow_field(name, field)
     )
@@ -73,9 +73,9 @@ def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[s
 
 
 def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
-    """Yield conditions that every value matching a field's filter meets. Untranslatable operators yield nothing."""
+    """Yield necessary conditions for one field's filter, skipping operators that cannot be translated."""
     if isinstance(field_filter, list):
-        field_filter = {"$in": field_filter}  # an equal list has one of these items
+        field_filter = {"$in": field_filter}  # an equal list must contain one of these items
     elif not isinstance(field_filter, dict):
         field_filter = {"$eq": field_filter}
 
@@ -87,7 +87,10 @@ def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
 
 
 def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[dict[str, Any]]:
-    """Yield the condition for one operator, if it has one: `{"value.tag": {"$in": ["a"]}}` for `tag $eq "a"`."""
+    """Yield the condition for one operator, if any.
+
+    For example, `tag $eq "a"` gives `{"value.tag": {"$in": ["a"]}}`.
+    """
     options = operand if isinstance(operand, list) else [operand]
     if not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
         return
@@ -100,10 +103,10 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
                 equal_values += [int(option), bool(option)]
         yield {path: {"$in": equal_values}}
     elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
-        # For LangGraph, a list never equals a scalar. The metadata `lists` names the fields that are lists.
+        # In LangGraph, a list never equals a scalar. The `lists` metadata records which fields are lists.
         yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
     elif operator_name in _ORDERS and type(operand) in {int, float}:
-        # LangGraph may read any text or flag as a number.
+        # LangGraph may convert any string or boolean to a number.
         any_text = {path: {"$gte": ""}}
         any_flag = {path: {"$in": [True, False]}}
         yield {"$or": [{path: {operator_name: operand}}, any_text, any_flag]}

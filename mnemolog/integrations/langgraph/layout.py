@@ -5,7 +5,7 @@ For the key "diet" in `("memories", "ann")`:
     plain       user "memories.ann", key "diet"
     personal    user "ann",          key "langgraph:memories.ann..diet"
 
-Labels have no dots and are not empty, so the first two dots end the namespace.
+Labels cannot be empty or contain dots, so the first double dot marks the end of the namespace.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _PERSONAL = "langgraph:"
 
 
 class Layout:
-    """Maps namespaces to people by prefix patterns. The first matching pattern wins."""
+    """Maps namespaces to users with prefix patterns. The first matching pattern wins."""
 
     def __init__(self, user_from: Sequence[str] | Sequence[Sequence[str]]) -> None:
         """Takes one pattern or several. Raises Invalid."""
@@ -34,15 +34,15 @@ class Layout:
             raise Invalid(message)
 
     def find_person(self, namespace: Namespace) -> str | None:
-        """Return the person of a namespace, or None if its items have the plain layout."""
+        """Return the user that a namespace belongs to, or None if it uses the plain layout."""
         for pattern in self._match_patterns(namespace):
             if len(namespace) >= len(pattern):
                 person = _read_person(pattern, namespace)
-                return None if namespace == (person,) else person  # that is the person's own name already
+                return None if namespace == (person,) else person  # the plain layout already uses this name
         return None
 
     def find_people(self, prefix: Namespace) -> list[str] | None:
-        """Return the people who can have personal items below a prefix; None if anybody can."""
+        """Return the users who could have items under a prefix, or None if any user could."""
         patterns = self._match_patterns(prefix)
         if any(pattern.index(_USER) >= len(prefix) for pattern in patterns):
             return None
@@ -57,7 +57,7 @@ class Layout:
 
 
 def _read_person(pattern: Namespace, namespace: Namespace) -> str:
-    return namespace[pattern.index(_USER)].replace("%2E", ".")  # LangGraph allows no dot, and e-mail addresses have one
+    return namespace[pattern.index(_USER)].replace("%2E", ".")  # LangGraph forbids dots, but emails need them
 
 
 def make_personal_key(namespace: Namespace, key: str) -> str:
@@ -74,5 +74,5 @@ def locate_entry(entry: Entry) -> tuple[Namespace, str]:
 
 
 def list_prefixes(namespace: Namespace) -> list[str]:
-    """Return all prefixes of a namespace. A personal item has them in its metadata, for prefix searches."""
+    """Return all prefixes of a namespace. Personal items store these in their metadata for prefix searches."""
     return [".".join(namespace[:length]) for length in range(len(namespace) + 1)]

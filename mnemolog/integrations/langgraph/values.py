@@ -1,6 +1,6 @@
-"""Encode a value as a memory: the value goes into the metadata, with a text for search and display.
+"""Encode a value as a memory, with the value in the metadata and a text for search and display.
 
-A digest detects whether somebody has corrected the text. A correction is applied to the fields that the text came from.
+A digest detects later edits to the text, which are then applied to the fields that the text came from.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ def encode_value(value: Value, fields: Sequence[str], *, hidden: bool) -> tuple[
 
 
 def describe_value(value: Value, text: str) -> dict[str, Any]:
-    """Return the metadata that goes with a text. Filters need to know which fields are lists."""
+    """Return the metadata for a value and its text. Filters need to know which fields are lists."""
     lists = [name for name, field in value.items() if isinstance(field, list)]
     return {"value": value, "digest": _hash_text(text), "lists": lists}
 
 
 def has_value(entry: Entry) -> bool:
-    """Return whether a store wrote this memory. Other writers may have metadata named `value`, too."""
+    """Return whether this memory was written by a LangGraph store. Other writers may also use a `value` key."""
     return isinstance(entry.metadata.get("value"), dict) and "hidden" in entry.metadata
 
 
@@ -47,7 +47,7 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
     if entry.version == 1 or entry.metadata.get("digest") == _hash_text(entry.text):
         return value
 
-    # A digest that differs proves a correction. Without a digest, only the memory's history can tell.
+    # A different digest means that the text was edited. Without a digest, check the memory's history.
     texts = _extract_texts(value, entry.metadata.get("fields", default_fields))
     if entry.text == "\n".join(texts) or not ("digest" in entry.metadata or await _was_corrected(memory, entry)):
         return value
@@ -77,7 +77,7 @@ def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
 
     1. Replace each text where it occurs. For several texts, the correction must have one line each.
     2. If the correction is a JSON object, it is the new value.
-    3. Put it into the first of `TEXT_FIELDS` that the value has.
+    3. Put the correction in the first of `TEXT_FIELDS` that exists in the value.
     4. Replace the whole value with `{"text": corrected}`.
     """
     if corrected.endswith(CUT_SUFFIX):  # only the beginning was shown and edited
@@ -104,7 +104,7 @@ def _replace_texts(node: Any, replacements: dict[str, str]) -> Any:
 
 
 def _replace_sentence(value: Value, sentence: str) -> Value | None:
-    """Return the value with `sentence` in its main text field, which may be nested; None if it has no such field."""
+    """Put `sentence` in the value's main text field, which may be nested. Return None if there is no such field."""
     for name in TEXT_FIELDS:
         field = value.get(name)
         if isinstance(field, str):

@@ -10,11 +10,11 @@
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are rejected, all are rolled back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
-4. Withdrawn items are left out, and so are those whose call, result or answer is gone. A line tells of such a call.
-   An answer is withdrawn if it repeats what was undone or erased during its run.
-   If the question itself is erased, the rest of a run with `recall` is not stored, wherever the run goes on.
-5. `recall` puts the context before the newest question of each model call. It never becomes an item.
-6. Other chats recall a question once the run's guardrails have accepted it, and as its input filter has left it.
+4. Withdrawn items are omitted, as are items whose call, result or answer is gone. Each omitted call is replaced with a
+   note. An answer is withdrawn if it repeats something that was undone or erased during its run. If the question itself
+   is erased, the rest of a run that uses `recall` is not stored, even if it resumes elsewhere.
+5. `recall` adds the context before the latest question in each model call. The context is never stored as an item.
+6. Other chats can recall a question once the guardrails have accepted it, in the form produced by the input filter.
 """
 
 from mnemolog.integrations.openai_agents.items import Item

@@ -1,14 +1,14 @@
-"""Read a session's items as compaction has shortened them, and store a new summary.
+"""Read a session's compacted items, and store new summaries.
 
-The SDK compacts in two ways. Each reads the items, has OpenAI summarise them, and writes the result:
+The SDK has two ways to compact a session. Both read the items, ask OpenAI to summarise them, and write the result:
 
                                    reads with               writes with
     automatically, after a run     `take_snapshot`          the snapshot's `replace_suffix`
     a program's `run_compaction`   `read_for_compaction`    `replace_all`
 
-A summary is encrypted, so nobody can remove a text from it. It is therefore stored and used only while all the messages
-that OpenAI has seen are *live*: neither erased nor withdrawn. OpenAI may also summarise its own copy of the last
-request. So the session reports each run's messages: it calls `read`, then `begin_run`, then `record_added`.
+Summaries are encrypted, so text cannot be removed from them. A summary is therefore only stored and used while every
+message that OpenAI saw is *live* (neither erased nor withdrawn). OpenAI may also summarise its own copy of the last
+request, so the session reports each run's messages by calling `read`, `begin_run` and `record_added`, in that order.
 """
 
 from __future__ import annotations
@@ -35,36 +35,36 @@ class Snapshot(NamedTuple):
     items: list[Item]
     complete: bool
     replace_suffix: Callable[[int, list[Item]], Awaitable[bool]]
-    # Only the SDK's own sessions with branches set these two.
+    # These two are only set by the SDK's own branching sessions.
     replacement_tail: None = None
     tail_id: None = None
 
 
 class _Reading(NamedTuple):
-    """All of a conversation's messages at one time, and the session's items that they give."""
+    """A snapshot of a conversation's messages, and the session items derived from them."""
 
     messages: list[Message]
     stored: list[StoredItem]
 
 
 class CompactedHistory:
-    """The items of one session object. OpenAI takes seconds to compact them, in which anybody may write or erase."""
+    """The items of one session object. Compaction takes seconds, so it must handle concurrent writes and erasures."""
 
     def __init__(self, memory: AsyncMemory, conversation: AsyncConversation) -> None:
         self._memory = memory
         self._conversation = conversation
         self._compaction_input: _Reading | None = None
-        """What `read_for_compaction` has read, until `replace_all` replaces it."""
+        """The snapshot taken by `read_for_compaction`, kept until `replace_all` is called."""
         self._read_ids: set[str] = set()
         """The live messages of the last read."""
         self._run_ids: set[str] = set()
-        """The messages that the last run has sent to the model, or got from it."""
+        """The messages that the last run sent to or received from the model."""
 
     async def read(self, last: int, *, for_model: bool = False) -> list[StoredItem]:
-        """Return the last items, or all for 0."""
-        # The last messages are enough if each of them is an item: none is a summary, and none is left out.
+        """Return the last items, or all items if the count is 0."""
+        # Reading only the last messages is enough, unless any of them is a summary or is omitted.
         if last:
-            with suppress(Invalid):  # more, or larger, than one page holds
+            with suppress(Invalid):  # too many or too large for one page
                 messages = await self._conversation.messages(last=last)
                 stored = list_items(drop_summaries(messages), for_model=for_model)
                 if len(stored) == len(messages):
@@ -83,32 +83,33 @@ class CompactedHistory:
         self._run_ids |= {message.id for message in messages}
 
     def reset(self) -> None:
-        """Drop what is known of the last run, as the SDK does when a program removes items."""
+        """Forget the last run, as the SDK does when a program removes items."""
         self._compaction_input = None
         self._read_ids = set()
         self._run_ids = set()
 
     async def read_for_compaction(self, last: int) -> list[Item]:
-        """Return the last items, or all for 0, and keep this reading for `replace_all`."""
+        """Return the last items (all if `last` is 0), and keep the snapshot for `replace_all`."""
         self._compaction_input = await self._read_all()
         return [item for _, item in _take_last(self._compaction_input.stored, last)]
 
     async def replace_all(self, items: list[Item]) -> None:
-        """Store `items` as the summary of all that `read_for_compaction` has read."""
+        """Store `items` as the summary of everything that `read_for_compaction` read."""
         reading = self._compaction_input or await self._read_all()
         self._compaction_input = None
         if not _are_live(self._run_ids, reading.messages):
             _log.warning("the session is not compacted until its next run, because messages were undone or erased")
             return
 
-        # OpenAI's copy of the last request has a recalled context, whose sources the last reply names.
+        # OpenAI's copy of the last request includes recalled context. The last reply lists its sources.
         replies = [message for message in drop_summaries(reading.messages) if message.role == "assistant"]
         await self._store(items, reading, replies[-1:])
 
     async def take_snapshot(self, limit: int, *, has_context: bool) -> Snapshot:
         """Return at most `limit` of the last items, for automatic compaction.
 
-        The SDK compacts only items that the model got unchanged. So the last turn is left out if it `has_context`.
+        The SDK only compacts items that reached the model unchanged, so the last turn is omitted if `has_context` is
+        true.
         """
         reading = await self._read_all()
         items = [item for _, item in reading.stored]
@@ -120,7 +121,7 @@ class CompactedHistory:
             after = items[end:]
             return await self._store([*before, *compacted, *after], reading, replies=[])
 
-        # For an incomplete snapshot, the SDK sends these items, and does not refer to OpenAI's copy of the request.
+        # For an incomplete snapshot, the SDK sends these items instead of referring to OpenAI's copy of the request.
         has_all_items = start == 0 and end == len(items)
         is_complete = has_all_items and _are_live(self._run_ids, reading.messages)
         return Snapshot(items[start:end], is_complete, replace_suffix)
@@ -128,7 +129,8 @@ class CompactedHistory:
     async def _store(self, items: list[Item], reading: _Reading, replies: Sequence[Message]) -> bool:
         """Store `items` as the summary of a reading. Return False if it is too large, or a message is no longer live.
 
-        The summary names the sources of `replies` and of the previous summary, so that their erasure reaches it.
+        The summary records the sources of `replies` and of the previous summary, so that erasing a source also erases
+        it.
         """
         if not _are_live(_collect_live_ids(reading.messages), await self._conversation.messages()):
             return False
@@ -155,10 +157,10 @@ class CompactedHistory:
         return _Reading(messages, summary.shorten(stored) if summary else stored)
 
     async def _find_summary(self, messages: Sequence[Message]) -> Summary | None:
-        """Return the newest valid summary. On the way, erase those that may have erased text."""
+        """Return the newest valid summary, erasing any found along the way that may contain erased text."""
         summaries = filter(None, map(Summary.parse, messages))
         for summary in sorted(summaries, key=lambda summary: -summary.message.number):
-            # Another reader may have erased it. Under a legal hold, or without the right to erase, it is skipped.
+            # Skip the summary if another reader erased it, a legal hold applies, or we lack permission.
             with suppress(NotFound, Conflict, NotAllowed):
                 sources = await self._memory.given(summary.message.id) if summary.message.given else []
                 statuses = {source.status for source in sources}
@@ -178,5 +180,5 @@ def _are_live(ids: set[str], messages: Sequence[Message]) -> bool:
 
 
 def _take_last(stored: list[StoredItem], count: int) -> list[StoredItem]:
-    """Return the last items, or all for 0."""
+    """Return the last items, or all items if the count is 0."""
     return stored[-count:] if count else stored

@@ -1,4 +1,4 @@
-"""Select the items of a session that are still valid input after an undo or an erasure has removed others.
+"""Select the session items that are still valid input after others were undone or erased.
 
 OpenAI's API rejects a call without its result, a result without its call, reasoning without the item that followed it,
 and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers:
@@ -9,7 +9,7 @@ and the id of an item without the reasoning before it. An erased message leaves 
     3  {"type": "function_call_output", "call_id": "c1", …}    erased
     4  {"type": "message", "id": "msg_1", …}                   sent to a model without its id
 
-The tool has run all the same, so a line of data replaces each call that is left out.
+The tool did still run, so each omitted call is replaced with a note.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ class StoredItem(NamedTuple):
 
 
 def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[StoredItem]:
-    """Return the items in the order of adding, without withdrawn ones and those that have lost their partner.
+    """Return the items in insertion order, omitting those that are withdrawn or have lost their counterpart.
 
-    An erasure can look like `pop_item`, after which a program expects its other items back. So unpaired tool calls that
-    the program added itself, and trailing reasoning, are left out only with `for_model`.
+    An erasure can look like `pop_item`, after which a program expects its other items to remain. Trailing reasoning,
+    and unpaired tool calls that the program added itself, are therefore only omitted with `for_model`.
     """
     history = _History(messages, for_model=for_model)
 
-    # Reasoning stays only if the item after it does, so go from the newest item to the oldest.
+    # Work backwards, because reasoning is only kept if the item after it is.
     kept: list[StoredItem] = []
     for entry in reversed(history.live):
         next_entry = kept[-1] if kept else None
@@ -52,12 +52,12 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
 
 
 class _History:
-    """A session's `live` items, and the gaps that erased, withdrawn and replaced ones leave in their numbers."""
+    """A session's `live` items, and the gaps left by erased, withdrawn and replaced items."""
 
     def __init__(self, messages: Sequence[Message], *, for_model: bool) -> None:
         self._for_model = for_model
         self._last_number = max((message.number for message in messages), default=0)
-        # Under a legal hold, 0.3.0 kept a question beside the copy that replaced it.
+        # Under a legal hold, 0.3.0 kept both a question and its replacement.
         replaced_ids = {str(message.metadata.get("replaces")) for message in messages}
 
         self.live: list[StoredItem] = []
@@ -74,7 +74,7 @@ class _History:
         self._withdrawn_ids = _collect_call_ids(withdrawn)
 
     def is_valid_input(self, entry: StoredItem, next_entry: StoredItem | None) -> bool:
-        """Return whether to keep an item. `next_entry` is the first one that is kept after it."""
+        """Return whether to keep an item. `next_entry` is the next item that is kept."""
         if entry.item.get("type") == "reasoning" and self._has_lost_successor(entry, next_entry):
             return False
         if "call_id" in entry.item:
@@ -122,7 +122,7 @@ def _collect_call_ids(entries: Iterable[StoredItem]) -> set[str]:
 
 
 def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> list[StoredItem]:
-    """Add a line for each call whose items are not `kept`, so that the model does not repeat the call."""
+    """Add a note for each omitted call, so that the model does not repeat it."""
     kept_ids = {message.id for message, _ in kept}
     lost_by_call: dict[tuple[str | None, str], list[StoredItem]] = {}
     for message in messages:
@@ -136,7 +136,7 @@ def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> l
 
     merged = []
     for entry in kept:
-        # Nothing may stand between parallel calls and their results.
+        # A note must not come between parallel calls and their results.
         while lines and lines[-1].message.number < entry.message.number and "call_id" not in entry.item:
             merged.append(lines.pop())
         merged.append(entry)
@@ -144,7 +144,7 @@ def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> l
 
 
 def _describe_lost_call(entries: Sequence[StoredItem]) -> StoredItem:
-    """Return the line for a call, for its result, or for both. OpenAI runs an `mcp_call`, which is both in one item."""
+    """Return the note for a call, its result, or both. An `mcp_call` contains both in one item."""
     first, last = entries[0], entries[-1]
     name = "" if is_output(first.item) else str(first.item.get("name") or first.item.get("type"))
     if not is_output(last.item) and "output" not in last.item:
@@ -162,10 +162,10 @@ def _describe_lost_call(entries: Sequence[StoredItem]) -> StoredItem:
 
 
 def demote_instruction(stored: StoredItem) -> StoredItem:
-    """Return a system item as the user's, unless it is in a system message with words and without the user's mark.
+    """Demote a system item to the user role, unless it comes from a non-empty system message not written by a user.
 
-    A user's own credential can put such an item into the metadata of any message. A session that runs with that
-    credential sees no mark, and so keeps its own instructions.
+    A user's credential can put a system item in any message's metadata. A session running with that same credential
+    cannot see the `BY_PERSON` marker, so it keeps its own instructions.
     """
     message, item = stored
     if item.get("role") not in ("system", "developer"):
@@ -175,11 +175,11 @@ def demote_instruction(stored: StoredItem) -> StoredItem:
 
 
 def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
-    """Hide the ids of the answers and calls that follow a gap, because their reasoning may have been there."""
+    """Hide the ids of answers and calls that follow a gap, because their reasoning may have been removed."""
     shown: list[StoredItem] = []
     follows_gap = False
     for message, item in stored:
-        # A gap affects the rest of one model response. A question, a result or new reasoning ends its effect.
+        # A gap affects the rest of that model response, until the next question, result or reasoning item.
         if is_question(item) or is_output(item) or item.get("type") == "reasoning":
             follows_gap = False
         elif shown and message.number > shown[-1].message.number + 1:

@@ -1,4 +1,4 @@
-"""The search tool as the SDK takes it. `_look_ups.py` says why the tool itself returns only a placeholder."""
+"""The search tool for the SDK. See `_look_ups.py` for why it returns only a placeholder."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def _return_placeholder(context: ToolContext[Any], _arguments: str) -> str
 
 
 search_tool = FunctionTool(NAME, DESCRIPTION, SCHEMA, _return_placeholder, strict_json_schema=False)
-"""Lets an agent search the memory of its run's user. One object serves all agents and sessions."""
+"""Lets an agent search the current user's memory. All agents and sessions can share this object."""
 
 
 def list_look_ups(steps: Sequence[Any]) -> dict[str, Any]:
@@ -32,7 +32,7 @@ def list_look_ups(steps: Sequence[Any]) -> dict[str, Any]:
 
 
 def show_found(step: Any, found: Mapping[str, Context]) -> Any:
-    """Return a placeholder's copy with what its call has found, and any other step as it is."""
+    """Replace a placeholder with its search results. Other steps are returned unchanged."""
     return {**step, "output": found[step["call_id"]].text} if _is_placeholder(step) else step
 
 

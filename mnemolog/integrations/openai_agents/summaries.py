@@ -1,8 +1,9 @@
-"""What the SDK's compaction puts in place of a session's items. The messages themselves stay.
+"""Summaries that replace a session's items after compaction. The original messages are kept.
 
-1. A summary is one message, which is neither recalled nor learned. It names the items that compaction has kept by their
-   messages' numbers, so it has no copy of them.
-2. It has a digest of the messages that were live when it was made. If one is undone or erased, it is no longer used.
+1. A summary is a single message, excluded from recall and learning. It refers to retained items by message number
+   instead of copying them.
+2. It stores a digest of the messages that were live when it was created, and is ignored if any of them is undone or
+   erased.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from mnemolog.integrations.openai_agents.items import Item, describe_item, is_qu
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Stands for the `count` messages up to the number `through`. An entry is a new item, or a message's number."""
+    """Summarises `count` messages, up to number `through`. Each entry is a new item or a message number."""
 
     message: Message
     through: int
@@ -47,11 +48,11 @@ class Summary:
         return not self.message.withdrawn and _make_digest(self._list_covered(messages)) == self.digest
 
     def has_lost_source(self, messages: Sequence[Message]) -> bool:
-        """Tell whether one of its messages was erased, so that it can never fit again."""
+        """Return whether any summarised message was erased, which makes the summary permanently invalid."""
         return len(self._list_covered(messages)) < self.count
 
     def shorten(self, stored: Sequence[StoredItem]) -> list[StoredItem]:
-        """Return the summary's items, and then the later ones."""
+        """Return the summary's items, followed by any later items."""
         by_number = {entry.message.number: entry for entry in stored}
         summary_items = []
         for entry in self.entries:
@@ -66,18 +67,18 @@ class Summary:
 
 
 def is_summary(message: Message) -> bool:
-    """Tell whether a message holds a summary."""
+    """Return whether a message holds a summary."""
     return COMPACTED in message.metadata
 
 
 def drop_summaries(messages: Sequence[Message]) -> list[Message]:
-    """Return the messages of the chat itself."""
+    """Return the messages that are not summaries."""
     return [message for message in messages if not is_summary(message)]
 
 
 def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: Sequence[Message]) -> Item:
-    """Return the message that makes `items` stand for the `stored` items, which were read from `messages`."""
-    # Equal items can occur several times, so each copy takes the oldest number that is still unused.
+    """Build the summary message that replaces the `stored` items from `messages` with `items`."""
+    # Identical items can occur more than once, so give each the oldest unused number.
     numbers: dict[str, deque[int]] = defaultdict(deque)
     for message, item in stored:
         if not is_summary(message):
@@ -96,7 +97,7 @@ def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: 
 
 
 def _identify(item: Item) -> str:
-    """Return what an item shares with its copy. Compaction returns a question in another form, and with its context."""
+    """Return a key that matches an item to its compacted copy, which may be reformatted or include context."""
     if item.get("role") in ("user", "system", "developer"):
         return f"{item['role']} {describe_item(_strip_context(item)).strip()}"
     if "call_id" in item:
