@@ -13,6 +13,8 @@ import httpx
 import pytest
 
 from mnemolog import Memory
+from mnemolog.domain.events.sources import OWN_SOURCE
+from mnemolog.runtime.cli import main
 from tests.support import served_folder
 from tests.support.served_folder import serve_folder
 from tests.support.system.reading import unpack_release
@@ -50,6 +52,19 @@ EVENTS = [
     make_event("2", "memories.add.v1", text="Lives in Oslo.", key="home"),
     make_event("3", "events.add.v1", session="order", type="approved"),
 ]
+
+
+def test_a_file_repeats_the_posted_events_of_two_sources_that_use_the_same_ids(tmp_path, capsys):
+    events = [make_event("1", "memories.add.v1", source, text=f"From {source}.") for source in ("shop", "support")]
+    file = tmp_path / "outbox.jsonl"
+    file.write_text("".join(json.dumps(event) + "\n" for event in events))
+    with serve_folder(tmp_path / "data") as url:
+        assert (
+            post(url, make_event("1", "memories.add.v1", OWN_SOURCE, text="From a publisher."), *events)
+            == ["stored"] * 3
+        )
+        assert main(["publish", str(file), "--to", url]) == 0
+    assert "0 accepted, 2 repeated" in capsys.readouterr().out
 
 
 def test_two_sources_may_use_the_same_ids_except_for_turns(tmp_path, caplog):
