@@ -330,7 +330,7 @@ async def test_a_read_of_facts_begins_at_its_offset_and_ends_at_its_limit(topics
 
 
 @story
-async def test_a_tombstone_leaves_a_null_record_and_takes_every_earlier_value(topics: Topics) -> None:
+async def test_guarantee_7_a_tombstone_leaves_a_null_record_and_takes_every_earlier_value(topics: Topics) -> None:
     """Once the log's cleaner has run, nothing else remains under the key; other facts keep offset and bytes."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
@@ -349,7 +349,7 @@ async def test_a_tombstone_leaves_a_null_record_and_takes_every_earlier_value(to
 
 
 @story
-async def test_a_fact_and_its_tombstone_may_come_in_one_transaction(topics: Topics) -> None:
+async def test_guarantee_7_a_fact_and_its_tombstone_may_come_in_one_transaction(topics: Topics) -> None:
     """What one batch brings and takes away again is gone: the null record comes after the fact."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
@@ -404,7 +404,7 @@ async def test_an_outcome_is_found_by_its_command_and_the_newest_counts(topics: 
 
 
 @story
-async def test_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topics) -> None:
+async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topics) -> None:
     """Offset, headers and time stay, so that positions can still be compared; other commands stay whole."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
@@ -421,7 +421,7 @@ async def test_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topi
 
 
 @story
-async def test_a_command_not_yet_decided_is_not_forgotten(topics: Topics) -> None:
+async def test_guarantee_2_a_command_not_yet_decided_is_not_forgotten(topics: Topics) -> None:
     """A repeat that waits behind the erasure of its first acceptance is still to be answered."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
@@ -484,7 +484,7 @@ async def test_guarantee_2_a_commit_that_fails_in_the_middle_leaves_nothing(topi
 
 
 @story
-async def test_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
+async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
     """Who took the partition before somebody else did cannot commit, not even an empty transaction."""
     old, new = await topics.open(), await topics.open()
     await old.take(0)
@@ -514,7 +514,7 @@ async def test_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
 
 
 @story
-async def test_a_commit_without_taking_the_partition_is_fenced(topics: Topics) -> None:
+async def test_guarantee_1_a_commit_without_taking_the_partition_is_fenced(topics: Topics) -> None:
     """A hold that only reads and appends is no sequencer."""
     log = await topics.open()
     with pytest.raises(Fenced):
@@ -559,7 +559,7 @@ def test_partitions_are_independent() -> None:
 
 
 @story
-async def test_a_file_opened_again_has_everything(tmp_path: Path) -> None:
+async def test_guarantee_9_a_file_opened_again_has_everything(tmp_path: Path) -> None:
     """Commands, facts, outcomes, ends and times outlive their process; the clock may have been set back meanwhile."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
@@ -580,7 +580,7 @@ async def test_a_file_opened_again_has_everything(tmp_path: Path) -> None:
 
 
 @story
-async def test_offsets_are_not_given_again_when_the_last_rows_have_gone(tmp_path: Path) -> None:
+async def test_guarantee_1_offsets_are_not_given_again_when_the_last_rows_have_gone(tmp_path: Path) -> None:
     """A control record that was replaced, a fact erased at the end: the next record still lies above."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -637,7 +637,7 @@ SECRETS = (b"tiny-secret", b"large-secret " * 40_000)
 
 @pytest.mark.parametrize("secret", SECRETS, ids=["on one page", "on many pages"])
 @story
-async def test_what_was_erased_is_in_no_file_of_the_folder(tmp_path: Path, secret: bytes) -> None:
+async def test_guarantee_7_what_was_erased_is_in_no_file_of_the_folder(tmp_path: Path, secret: bytes) -> None:
     """After the erasing commit and `scrub`, with the file still open: not in free pages, not in the write-ahead log."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     reader = SqliteLog(tmp_path / "m.db", Clock())
@@ -667,7 +667,7 @@ async def test_what_was_erased_is_in_no_file_of_the_folder(tmp_path: Path, secre
 
 
 @story
-async def test_scrub_returns_false_while_a_reader_blocks_it(tmp_path: Path) -> None:
+async def test_guarantee_7_scrub_returns_false_while_a_reader_blocks_it(tmp_path: Path) -> None:
     """A read transaction that is still open may need the write-ahead log; whoever scrubs must come again."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -710,7 +710,7 @@ def occurrences(folder: Path, text: bytes) -> list[str]:
 
 
 @story
-async def test_retention_keeps_the_newest_command_and_no_old_outcome(tmp_path: Path) -> None:
+async def test_guarantee_9_retention_keeps_the_newest_command_and_no_old_outcome(tmp_path: Path) -> None:
     """However old: the position of a quiet log is checked against it."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
@@ -771,7 +771,7 @@ def test_a_foreign_or_newer_database_file_is_rejected_by_name(tmp_path: Path) ->
         SqliteLog(later, Clock())
 
 
-def test_cached_records_equal_those_in_the_file(tmp_path: Path) -> None:
+def test_guarantee_2_cached_records_equal_those_in_the_file(tmp_path: Path) -> None:
     """Whoever decides or projects next in the same process is spared the file, and reads nothing else than it says."""
     clock = Clock()
     log, other = SqliteLog(tmp_path / "m.db", clock), SqliteLog(tmp_path / "m.db", clock)

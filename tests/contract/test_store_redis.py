@@ -165,7 +165,7 @@ async def test_a_server_in_cluster_mode_takes_every_call() -> None:
 
 
 @story
-async def test_a_read_without_a_checkpoint_is_unavailable_unless_the_log_is_empty(corner: Corner) -> None:
+async def test_guarantee_5_a_read_without_a_checkpoint_is_unavailable_unless_the_log_is_empty(corner: Corner) -> None:
     store = corner.store()
     for ask in (store.rows(0, ["a"]), store.page(0, "i"), store.count(0, "i"), store.read_checkpoint(0)):
         with pytest.raises(Unavailable, match="being refilled"):
@@ -177,7 +177,7 @@ async def test_a_read_without_a_checkpoint_is_unavailable_unless_the_log_is_empt
 
 
 @story
-async def test_a_read_is_unavailable_until_the_expected_offset_is_projected(corner: Corner) -> None:
+async def test_guarantee_5_a_read_is_unavailable_until_the_expected_offset_is_projected(corner: Corner) -> None:
     """At a gateway's start that is the end of the facts; each partition has its own."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"n": 1})], at(5))
@@ -191,7 +191,7 @@ async def test_a_read_is_unavailable_until_the_expected_offset_is_projected(corn
 
 
 @story
-async def test_every_read_notices_lost_keys_and_a_checkpoint_that_went_back(corner: Corner) -> None:
+async def test_guarantee_5_every_read_notices_lost_keys_and_a_checkpoint_that_went_back(corner: Corner) -> None:
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"t": "x"}), Rank("a", "f", "i", 1)], at(5))
     assert await reader.count(0, "i") == 1
@@ -328,7 +328,7 @@ async def test_a_key_is_followed_from_node_to_node() -> None:
 
 
 @story
-async def test_of_two_projectors_on_one_partition_each_batch_is_applied_by_one(corner: Corner) -> None:
+async def test_guarantee_6_of_two_projectors_on_one_partition_each_batch_is_applied_by_one(corner: Corner) -> None:
     """Whoever loses a race is told `duplicate`; nobody skips, nobody doubles."""
     stores = [corner.store() for _ in range(3)]
 
@@ -388,7 +388,7 @@ async def test_guarantee_5_discarded_views_are_refused_at_once_and_removed_befor
 
 
 @story
-async def test_readers_see_whole_batches_only(corner: Corner) -> None:
+async def test_guarantee_2_readers_see_whole_batches_only(corner: Corner) -> None:
     """Rows of one call are of one batch; pages are never short while rows move and go."""
     writer, reader = corner.store(), corner.store()
     rows = [op for n in range(60) for op in (Put(f"k{n:02}", {"t": "x"}), Rank(f"k{n:02}", "f", "i", n))]
@@ -426,7 +426,7 @@ async def test_readers_see_whole_batches_only(corner: Corner) -> None:
 
 
 @story
-async def test_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
+async def test_guarantee_7_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
     """Neither the row, nor its places, nor the names of its indexes: only the checkpoint stays."""
     store = corner.store()
     await write(
@@ -455,7 +455,7 @@ async def test_an_empty_row_exists(corner: Corner) -> None:
 
 
 @story
-async def test_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> None:
+async def test_guarantee_2_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> None:
     """3,000 rows, some of a megabyte: applied whole, read in steps, counted exactly."""
     store = corner.store()
     big = "long \n" * 170_000
@@ -508,7 +508,7 @@ def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server:
 
 
 @story
-async def test_an_idle_projector_notices_a_store_that_went_back(corner: Corner) -> None:
+async def test_guarantee_6_an_idle_projector_notices_a_store_that_went_back(corner: Corner) -> None:
     history = await Told(1).more(60)
     p = max(range(4), key=lambda n: len(history.log._partitions[n].facts))
     store = corner.store()

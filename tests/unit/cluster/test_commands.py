@@ -55,7 +55,7 @@ def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None
     return asyncio.run(play())
 
 
-def test_each_waiter_returns_once_its_position_is_visible() -> None:
+def test_guarantee_5_each_waiter_returns_once_its_position_is_visible() -> None:
     """Not before; and each at his own position."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
@@ -88,7 +88,7 @@ def test_polling_stops_when_the_last_waiter_leaves() -> None:
     played(story)
 
 
-def test_an_unavailable_store_is_retried() -> None:
+def test_guarantee_5_an_unavailable_store_is_retried() -> None:
     """Whoever waits knows how long he will."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:

@@ -112,7 +112,7 @@ def test_one_command_as_large_as_the_read_goes_on() -> None:
     assert len(drop_partial_command([fact(0, n, 9) for n in range(3)], 3)) == 3
 
 
-def test_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_2_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the smallest reads too, readers see all events of an append or none."""
     pipeline = Pipeline()
     space = pipeline.say(create_space())
@@ -128,7 +128,7 @@ def test_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None
     assert views(store) == rebuilt(pipeline)
 
 
-def test_no_batch_of_long_facts_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_2_no_batch_of_long_facts_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read that ends because it has enough may cut a command in two, as one that ends at its limit."""
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", 3_000)
     pipeline = Pipeline()
@@ -144,7 +144,7 @@ def test_no_batch_of_long_facts_ends_inside_a_command(monkeypatch: pytest.Monkey
     assert views(store) == rebuilt(pipeline)
 
 
-def test_control_records_advance_the_position() -> None:
+def test_guarantee_5_control_records_advance_the_position() -> None:
     """A refusal leaves no fact, and yet who waits for its position need not wait for ever."""
     pipeline = Pipeline()
     pipeline.say(add_memory())
@@ -167,7 +167,7 @@ def test_null_records_change_nothing_but_the_offset() -> None:
     assert pipeline.projectors[0].checkpoint == Checkpoint(5, Position(0, 3), digest_command("command-3"))
 
 
-def test_an_unknown_fact_stops_the_projector() -> None:
+def test_guarantee_6_an_unknown_fact_stops_the_projector() -> None:
     """Nothing of the batch is applied and nothing skipped, however often it is tried."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"), add_memory("two"))
@@ -183,7 +183,7 @@ def test_an_unknown_fact_stops_the_projector() -> None:
 
 @pytest.mark.parametrize("new", [0, 1])
 @pytest.mark.parametrize("kept", [0, 2])
-def test_a_store_that_was_lost_or_restored_is_filled_again(kept: int, new: int) -> None:
+def test_guarantee_6_a_store_that_was_lost_or_restored_is_filled_again(kept: int, new: int) -> None:
     """Behind, the projector starts again from the store's own checkpoint; also if nothing new comes."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"), add_memory("two"))
@@ -227,7 +227,7 @@ def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_rebuilt(new: int, 
     assert views(pipeline.store) == rebuilt(pipeline)
 
 
-def test_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
+def test_guarantee_6_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
     """A batch that was answered `behind` is not applied: readers are not told that it is, until it is."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"))
@@ -241,7 +241,7 @@ def test_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
 
 
 @pytest.mark.parametrize("when", [1, 2, 3])
-def test_a_prefetched_batch_loses_and_doubles_nothing_when_the_store_fails(
+def test_guarantee_6_a_prefetched_batch_loses_and_doubles_nothing_when_the_store_fails(
     when: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A store that fails, or that is lost, while the next batch is ready: no fact is left out, none applied twice."""
@@ -276,7 +276,7 @@ def test_a_new_projector_goes_on_from_the_stores_checkpoint() -> None:
     assert views(pipeline.store) == rebuilt(pipeline)
 
 
-def test_a_zombie_changes_nothing() -> None:
+def test_guarantee_6_a_zombie_changes_nothing() -> None:
     """A second projector that is late applies nothing again and sets nothing back; it comes to the same end."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"))

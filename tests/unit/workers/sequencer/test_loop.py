@@ -117,7 +117,7 @@ def test_a_start_replays_only_the_facts_after_the_snapshot() -> None:
     asyncio.run(story())
 
 
-def test_a_snapshot_of_a_longer_log_is_discarded() -> None:
+def test_guarantee_1_a_snapshot_of_a_longer_log_is_discarded() -> None:
     """The log is the source of truth, even after it was restored from a backup."""
 
     async def story() -> None:
@@ -162,7 +162,7 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
     asyncio.run(story())
 
 
-def test_facts_of_another_command_log_are_refused() -> None:
+def test_guarantee_2_facts_of_another_command_log_are_refused() -> None:
     """The command log must have the last decided command, at its offset."""
 
     async def story() -> None:
@@ -181,7 +181,7 @@ def test_facts_of_another_command_log_are_refused() -> None:
     asyncio.run(story())
 
 
-def test_deleted_undecided_commands_stop_the_start() -> None:
+def test_guarantee_9_deleted_undecided_commands_stop_the_start() -> None:
     """The error names both offsets, and `accept_loss` overrides it. Decided commands may be deleted."""
 
     async def story() -> None:
@@ -219,7 +219,7 @@ def test_an_unknown_fact_type_stops_the_start() -> None:
     asyncio.run(story())
 
 
-def test_a_restart_recovers_the_position_after_rejected_commands() -> None:
+def test_guarantee_2_a_restart_recovers_the_position_after_rejected_commands() -> None:
     """Rejections leave no facts, so the control record has the position. Compaction keeps that record."""
 
     async def story() -> None:
@@ -266,7 +266,7 @@ def test_a_long_replay_saves_as_it_goes(monkeypatch: pytest.MonkeyPatch) -> None
 # ---- step ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_failed_transaction_requires_a_restart_from_the_log() -> None:
+def test_guarantee_1_a_failed_transaction_requires_a_restart_from_the_log() -> None:
     """The state is ahead of the log, so it is discarded, and the same commands are decided again."""
 
     async def story() -> None:
@@ -297,7 +297,7 @@ def test_a_failed_transaction_requires_a_restart_from_the_log() -> None:
 
 @pytest.mark.parametrize("error", [Unavailable("the disk does not answer"), Corrupt("the file is damaged")])
 @pytest.mark.parametrize("read", ["acceptances", "stream"])
-def test_a_state_that_cannot_be_read_decides_nothing(
+def test_guarantee_2_a_state_that_cannot_be_read_decides_nothing(
     read: str, error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The command is not at fault, so it is neither rejected nor dead-lettered. It is decided after a restart."""
@@ -319,7 +319,7 @@ def test_a_state_that_cannot_be_read_decides_nothing(
     asyncio.run(story())
 
 
-def test_gaps_between_commands_are_skipped_and_counted() -> None:
+def test_guarantee_2_gaps_between_commands_are_skipped_and_counted() -> None:
     """Every publisher's transaction leaves a marker; every command is decided once, in order."""
 
     async def story() -> None:
@@ -354,7 +354,7 @@ def test_a_batch_ends_at_the_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("batch", [("reject",), ("accept", "reject"), ("accept", "repeat"), ("reject", "accept")])
-def test_the_last_command_of_a_batch_is_never_decided_twice(batch: tuple[str, ...]) -> None:
+def test_guarantee_2_the_last_command_of_a_batch_is_never_decided_twice(batch: tuple[str, ...]) -> None:
     """If it leaves no fact, a control record stores the position."""
 
     async def story() -> None:
@@ -461,7 +461,7 @@ def test_a_duplicate_proposal_erases_no_fact_twice(monkeypatch: pytest.MonkeyPat
     asyncio.run(story())
 
 
-def test_a_restart_resumes_unfinished_erasures(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_7_a_restart_resumes_unfinished_erasures(monkeypatch: pytest.MonkeyPatch) -> None:
     """This works with a snapshot and without one."""
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 2)
 

@@ -26,7 +26,7 @@ def offsets(taken: Iterable[CommandRecord] | None) -> list[int] | None:
     return None if taken is None else [record.offset for record in taken]
 
 
-def test_new_records_are_admitted_and_duplicates_are_dropped() -> None:
+def test_guarantee_2_new_records_are_admitted_and_duplicates_are_dropped() -> None:
     """A record below the position is already decided."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1))) == [0, 1]
@@ -36,7 +36,7 @@ def test_new_records_are_admitted_and_duplicates_are_dropped() -> None:
     assert intake.holes == 0
 
 
-def test_a_gap_before_a_record_causes_one_reread() -> None:
+def test_guarantee_2_a_gap_before_a_record_causes_one_reread() -> None:
     """If the second read fills the gap, no hole is counted."""
     intake = CommandIntake()
     assert intake.admit(3, 0, records(5)) is None
@@ -54,7 +54,7 @@ def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
     assert intake.holes == 2
 
 
-def test_each_hole_is_reread_separately_and_counted() -> None:
+def test_guarantee_2_each_hole_is_reread_separately_and_counted() -> None:
     """The records before a hole are admitted at once. The holes are at offsets 2, 3 and 6."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1, 4, 5, 7))) == [0, 1]
@@ -65,7 +65,7 @@ def test_each_hole_is_reread_separately_and_counted() -> None:
     assert intake.holes == 3
 
 
-def test_deleted_unread_commands_stop_the_partition() -> None:
+def test_guarantee_9_deleted_unread_commands_stop_the_partition() -> None:
     """Every attempt raises an error that names the start of the log and the position."""
     intake = CommandIntake()
     for _ in range(2):
@@ -93,7 +93,7 @@ def test_transaction_markers_lose_no_command() -> None:
     assert sequencing._intake.holes == 6
 
 
-def test_the_sequencer_stops_where_unread_commands_are_gone() -> None:
+def test_guarantee_9_the_sequencer_stops_where_unread_commands_are_gone() -> None:
     """No command after the loss is decided, and the position stays."""
     pipeline = Pipeline()
     pipeline.say(add_memory())

@@ -44,7 +44,7 @@ def make_history() -> Pipeline:
     return pipeline
 
 
-def test_a_full_replay_equals_the_live_state() -> None:
+def test_guarantee_1_a_full_replay_equals_the_live_state() -> None:
     pipeline = make_history()
     state, read_count = run_replay(pipeline)
     live = pipeline.sequencings[0].state
@@ -53,7 +53,7 @@ def test_a_full_replay_equals_the_live_state() -> None:
     assert dump_state(state) == dump_state(live)
 
 
-def test_a_replay_from_a_snapshot_equals_a_full_replay() -> None:
+def test_guarantee_1_a_replay_from_a_snapshot_equals_a_full_replay() -> None:
     """Only the two facts after the snapshot are read."""
     pipeline = make_history()
     pipeline.sequencings[0].save()
@@ -65,7 +65,7 @@ def test_a_replay_from_a_snapshot_equals_a_full_replay() -> None:
     assert run_replay(pipeline, state)[1] == 0
 
 
-def test_a_paged_replay_saves_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_1_a_paged_replay_saves_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """The page size does not affect the state."""
     monkeypatch.setattr("mnemolog.workers.sequencer.replay._PAGE_FACTS", 2)
     monkeypatch.setattr("mnemolog.workers.sequencer.replay._SAVE_EVERY", 0)
@@ -78,7 +78,7 @@ def test_a_paged_replay_saves_its_progress(monkeypatch: pytest.MonkeyPatch) -> N
     assert dump_state(state) == dump_state(pipeline.sequencings[0].state)
 
 
-def test_a_replay_of_a_compacted_log_reaches_its_end() -> None:
+def test_guarantee_1_a_replay_of_a_compacted_log_reaches_its_end() -> None:
     """This holds even if compaction has removed the last records."""
     pipeline = make_history()
     pipeline.log.compact(0, nulls=True)
@@ -104,7 +104,7 @@ def test_a_command_log_that_is_too_short_is_rejected() -> None:
         run_replay(pipeline)
 
 
-def test_a_different_last_command_is_rejected() -> None:
+def test_guarantee_2_a_different_last_command_is_rejected() -> None:
     """The id of the last decided command must be the one that the facts name, if the log still has it."""
     pipeline = make_history()
     commands = pipeline.log._partitions[0].commands
@@ -131,7 +131,7 @@ def test_a_replay_accepts_that_decided_commands_were_deleted() -> None:
     assert run_replay(pipeline)[0].position == Position(0, 6)
 
 
-def test_an_unknown_fact_stops_the_replay() -> None:
+def test_guarantee_1_an_unknown_fact_stops_the_replay() -> None:
     """A fact of a type that this code does not know is never skipped, and the state stays before it."""
     pipeline = make_history()
     facts = pipeline.log._partitions[0].facts

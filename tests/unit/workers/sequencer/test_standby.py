@@ -111,7 +111,7 @@ def test_records_that_fill_a_page_alone_are_followed(group, monkeypatch):
 
 @pytest.mark.parametrize("regrown_count", [0, 1, 9])
 @pytest.mark.parametrize("looks_again", [False, True])
-def test_a_standby_drops_lost_facts_even_if_the_log_has_regrown(group, regrown_count, looks_again):
+def test_guarantee_1_a_standby_drops_lost_facts_even_if_the_log_has_regrown(group, regrown_count, looks_again):
     async def story():
         await group.owner.start()
         await group.decide(*add_memories(2))
