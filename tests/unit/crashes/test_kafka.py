@@ -59,6 +59,11 @@ async def open_log(cluster):
         await log.close()
 
 
+def fail_later():
+    """Return the future of a delivery that the client has accepted, and that then fails."""
+    return asyncio.ensure_future(AsyncMock(side_effect=KafkaError("rejected"))())
+
+
 def make_transaction(name):
     """Return a transaction with each kind of record. Its facts are too large for one batch of the producer."""
     ((_, sample),) = given(sample_commands.add_memory()).log
@@ -116,7 +121,7 @@ def test_guarantee_2_nothing_is_committed_if_the_broker_rejects_one_batch(cluste
     async def reject(producer, batch, name, **options):
         if name != cluster.topic(topic):
             return await send_batch(producer, batch, name, **options)
-        return asyncio.ensure_future(AsyncMock(side_effect=KafkaError("rejected"))())
+        return fail_later()
 
     async def run():
         transaction = make_transaction("0")
@@ -207,6 +212,24 @@ def test_guarantee_2_a_command_in_an_aborted_transaction_is_not_decided(cluster)
             await log.append(0, [sent])
             records = await until_async(lambda: log.commands(0, 0, 10))
         assert [record.value for record in records] == [sent.value]
+
+    asyncio.run(run())
+
+
+def test_guarantee_9_an_append_fails_unless_the_broker_has_acknowledged_it(cluster):
+    """The next append needs a new producer, because the broker rejects a gap in a producer's sequence numbers."""
+    lost, sent = (encode_command(envelope(sample_commands.add_memory())) for _ in "ab")
+
+    async def run():
+        async with open_log(cluster) as log:
+            with patch.object(AIOKafkaProducer, "send", autospec=True, side_effect=AIOKafkaProducer.send) as send:
+                deliver, send.side_effect = send.side_effect, lambda *_, **__: fail_later()
+                with pytest.raises(Unavailable):
+                    await log.append(0, [lost])
+                send.side_effect = deliver
+                assert await log.append(0, [sent]) == [0]
+        first_producer, second_producer = (call.args[0] for call in send.call_args_list)
+        assert first_producer is not second_producer
 
     asyncio.run(run())
 

@@ -1,0 +1,54 @@
+"""A running data folder acknowledges a write only when it is readable, and recovers from a disk error at any step."""
+
+import sqlite3
+import threading
+from contextlib import suppress
+from unittest.mock import patch
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client import Unavailable
+from mnemolog.folder import log_loop
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.workers.log.sqlite import SqliteLog
+from tests.support.crashes.calls import each_crash
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.unit
+
+
+def test_guarantee_3_a_retry_after_a_disk_error_at_any_step_stores_the_write_once(run, data, monkeypatch):
+    monkeypatch.setattr(log_loop, "_DISK_RETRY_SECONDS", 0.01)
+    steps = ((SqliteLog, "append", "commit"), (SqliteStore, "apply"))
+
+    with Memory(data, model="hashing") as memory:
+        chat, texts = memory.conversation("chat", user="ann"), []
+
+        def add_last_text():
+            with suppress(Unavailable):
+                return chat.add("user", texts[-1], idempotency_key=texts[-1])
+
+        for number, crash in enumerate(each_crash(*steps, error=sqlite3.OperationalError)):
+            texts.append(str(number))
+            with crash:
+                add_last_text()
+            until(add_last_text)
+            assert [(message.number, message.text) for message in chat.messages()] == list(enumerate(texts))
+    assert run("audit", "verify").code == 0
+
+
+def test_guarantee_5_a_write_does_not_return_before_the_views_have_it(data):
+    apply, has_returned, was_early = SqliteStore.apply, threading.Event(), []
+
+    async def apply_late(*arguments):
+        was_early.append(has_returned.wait(0.3))  # This blocks the log's thread, but not the caller.
+        return await apply(*arguments)
+
+    with Memory(data, model="hashing") as memory:
+        memory.add("Likes tea.", user="ann")
+        with patch.object(SqliteStore, "apply", apply_late):
+            memory.conversation("chat", user="ann").add("user", "Hello.")
+            has_returned.set()
+            until(lambda: was_early)
+    assert not was_early[0]
