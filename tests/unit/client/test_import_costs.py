@@ -7,11 +7,13 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client.person_import import Imported
+from mnemolog.domain.copies.export_parts import PART_RECORDS, read_export, split_export
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.person_records import RecordFinder
 from mnemolog.projections.stores import sqlite, sqlite_pages
+from mnemolog.service.bus import CommandBus
 from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
@@ -67,3 +69,65 @@ def test_a_row_that_enters_an_index_before_the_bookmark_is_not_missed():
     assert asyncio.run(add_and_scan(2, 20)) == [20]
     assert asyncio.run(add_and_scan(3, 15)) == [10, 15, 20]
     assert asyncio.run(add_and_scan(4, 30)) == [30]
+
+
+@pytest.fixture
+def commands(monkeypatch):
+    """Return the list of the commands that use cases have sent."""
+    sent, send = [], CommandBus.send_envelopes
+
+    def record(bus, ctx, envelopes):
+        sent.extend(envelope.command for envelope in envelopes)
+        return send(bus, ctx, envelopes)
+
+    monkeypatch.setattr(CommandBus, "send_envelopes", record)
+    return sent
+
+
+def make_record(number, agent, **fields):
+    created = f"2020-01-01T00:00:00.{number:06}Z"
+    return {"id": str(UUID(int=number)), "agent": agent, "content": f"Note {number}.", "created": created, **fields}
+
+
+def test_alternating_agents_need_one_command_each(commands):
+    agents = ["assistant", "planner", "critic"]
+    export = {"user": "ann", "memories": [make_record(number, agents[number % 3]) for number in range(60)]}
+    with Memory(":memory:", model="hashing") as memory:
+        assert memory.import_person(export) == Imported(memories=60)
+    assert [command.target.agent for command in commands] == agents
+    assert [step.fact.content for step in commands[1].parts] == [f"Note {number}." for number in range(1, 60, 3)]
+
+
+def test_another_agents_memory_is_stored_before_the_answer_that_was_given_it(commands):
+    chat = {"agent": "assistant", "group": "chat"}
+    question = make_record(1, role="USER", **chat)
+    answer = make_record(3, role="ASSISTANT", given=[{"id": str(UUID(int=2)), "version": 1}], **chat)
+    export = {"user": "ann", "memories": [make_record(2, "planner")], "messages": [question, answer]}
+    with Memory(":memory:", model="hashing") as memory:
+        assert memory.import_person(export) == Imported(memories=1, messages=2)
+    assert [command.target.agent for command in commands] == ["planner", "assistant"]
+    assert commands[1].parts[1].fact.given[0].id == commands[0].parts[0].id
+
+
+def make_long_session():
+    export = make_export(4)
+    (session,) = export["sessions"]
+    session["events"] = [session["events"][0] | {"sequence": number} for number in range(PART_RECORDS + 1)]
+    return export
+
+
+def test_a_request_has_a_limited_number_of_records():
+    many_spaces = {"user": "ann", "spaces": [{"id": str(number)} for number in range(PART_RECORDS + 1)]}
+    for export in (make_export(PART_RECORDS), make_long_session(), many_spaces):
+        counts = [
+            len(part.memories)
+            + len(part.messages)
+            + (sum(len(row.events) for row in part.sessions) or len(part.spaces))
+            for part in split_export(read_export(export), pytest.fail)
+        ]
+        assert max(counts) == PART_RECORDS
+
+
+def test_a_dry_run_counts_a_session_once_although_it_spans_several_requests():
+    with Memory(":memory:", model="hashing") as memory:
+        assert memory.import_person(make_long_session(), dry_run=True) == Imported(4, 4, 1, 1, PART_RECORDS + 1)
