@@ -31,7 +31,12 @@ PRIVATE_NAMES = {
         "uvicorn:Server": "main_loop on_tick server_state should_exit",
     },
     "redis": {"redis.asyncio.connection:Connection": "_connect _connection_arguments"},
-    "kafka-python": {"kafka:KafkaProducer": "_metadata", "kafka.cluster:ClusterMetadata": "partitions_for_topic"},
+    "kafka-python": {
+        "kafka:KafkaProducer": "_metadata _sender",
+        "kafka.cluster:ClusterMetadata": "config partitions_for_topic",
+        "kafka.producer.sender:Sender": "_client",
+        "kafka.net.manager:KafkaConnectionManager": "_conns",
+    },
     "aiokafka": {
         "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
         "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher _isolation_level",

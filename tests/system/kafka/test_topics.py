@@ -5,19 +5,24 @@ from __future__ import annotations
 import asyncio
 import json
 import uuid
+from contextlib import closing
 
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin import client as admin_client
 from aiokafka.protocol.metadata import MetadataRequest
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 
+from mnemolog import MemoryEvent, Publisher
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import TOPICS
+from mnemolog.producers import PublishError
 from mnemolog.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -156,3 +161,72 @@ def test_the_command_line_reads_options_and_variables(
     assert shown[f"{prefix}memory.facts"]["settings"]["cleanup.policy"] == "compact"
     assert main(["topics", "show", "--kafka", "127.0.0.1:1"]) == 1
     assert "127.0.0.1:1" in capsys.readouterr().err
+
+
+def list_topics(kafka):
+    with closing(KafkaAdminClient(bootstrap_servers=kafka.servers)) as admin:
+        return admin.list_topics()
+
+
+def create_without_settings(kafka, name, partitions=1):
+    asyncio.run(kafka._create([NewTopic(name, partitions, 1)]))
+    until(lambda: name in list_topics(kafka))
+
+
+def test_create_repairs_a_topic_that_an_early_consumer_created(kafka, prefix):
+    facts = f"{prefix}memory.facts"
+    with closing(KafkaConsumer(facts, bootstrap_servers=kafka.servers)) as consumer:
+        until(lambda: consumer.poll(200) is None or facts in list_topics(kafka))
+        code, output = kafka.command("create", partitions=4, prefix=prefix)
+    assert code == 0
+    assert f"{facts}: repaired" in output
+    assert kafka.command("check", partitions=4, prefix=prefix) == (0, "6 topics are as declared\n")
+
+
+def test_create_does_not_repair_a_topic_with_records(kafka, prefix):
+    commands = f"{prefix}memory.commands"
+    create_without_settings(kafka, commands)
+    with closing(KafkaProducer(bootstrap_servers=kafka.servers)) as producer:
+        producer.send(commands, b"{}").get(60)
+    code, output = kafka.command("create", partitions=4, prefix=prefix)
+    assert code == 1
+    assert "could not be repaired: records have been written to it" in output
+    assert f"{commands}: has 1 partition, MNEMOLOG_PARTITIONS says 4; it was not changed" in output
+
+
+@pytest.mark.parametrize(
+    ("partitions", "replication", "reason"), [(4, 0, "cannot remove partitions"), (1, 3, "replication factor")]
+)
+def test_create_explains_why_an_empty_topic_must_be_deleted(kafka, prefix, partitions, replication, reason):
+    for topic in TOPICS:
+        create_without_settings(kafka, prefix + topic.name, partitions)
+    code, output = kafka.command("create", partitions=2, prefix=prefix, replication=replication)
+    (line,) = [line for line in output.splitlines() if line.startswith(f"{prefix}memory.facts: has the broker's")]
+    assert code == 1
+    assert reason in line
+    assert "delete it" in line
+
+
+def test_a_mistyped_partition_count_does_not_enlarge_unused_topics(kafka, prefix):
+    kafka.command("create", partitions=2, prefix=prefix)
+    code, output = kafka.command("create", partitions=4, prefix=prefix)
+    assert code == 1
+    assert "repaired" not in output
+    assert kafka.command("check", partitions=2, prefix=prefix)[0] == 0
+
+
+@pytest.mark.parametrize("topic", ["memory.commands", "memory.inbox"])
+def test_a_running_publisher_does_not_recreate_a_deleted_topic(kafka, topic):
+    cluster = kafka.topics(1)
+    name = cluster.topic(topic)
+    options = {"delivery_timeout_ms": 3_000, "request_timeout_ms": 2_000, "inbox": topic == "memory.inbox"}
+    publisher = Publisher(kafka.servers, tenant="acme", actor="agent/shop", topic_prefix=cluster.prefix, **options)
+    publisher.publish(MemoryEvent(user="ann", text="Likes tea."))
+    publisher.flush()
+    with closing(KafkaAdminClient(bootstrap_servers=kafka.servers)) as admin:
+        admin.delete_topics([name])
+    until(lambda: name not in list_topics(kafka))
+
+    with pytest.raises(PublishError), publisher:
+        publisher.publish(MemoryEvent(user="ann", text="Likes coffee."))
+    assert name not in list_topics(kafka)
