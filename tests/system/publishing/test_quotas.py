@@ -16,6 +16,7 @@ from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.system.routers import forward
 from tests.support.system.sequencers import story
 from tests.support.waiting import until_async
 
@@ -23,14 +24,14 @@ pytestmark = pytest.mark.system
 TEXT = "Likes tea. " * 700
 
 
-def set_quota(servers, client_id, bytes_per_second):
+def set_quota(servers, client_id, bytes_per_second, name="producer_byte_rate"):
     """Send version 0 of Kafka's AlterClientQuotas request."""
 
     def encode(text):
         return struct.pack(">h", len(text)) + text.encode()
 
     request = struct.pack(">hhihii", 49, 0, 1, -1, 1, 1) + encode("client-id") + encode(client_id)
-    request += struct.pack(">i", 1) + encode("producer_byte_rate") + struct.pack(">dxx", bytes_per_second)
+    request += struct.pack(">i", 1) + encode(name) + struct.pack(">dxx", bytes_per_second)
     host, port = servers.split(",")[0].rsplit(":", 1)
     with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rb") as response:
         connection.sendall(struct.pack(">i", len(request)) + request)
@@ -84,3 +85,23 @@ async def test_a_throttled_sequencer_retries_an_aborted_batch_with_fewer_command
         with suppress(asyncio.CancelledError):
             await task
         await log.close()
+
+
+@story
+async def test_a_backlog_from_the_inbox_can_be_read_under_a_low_fetch_quota(kafka):
+    """A broker returns nothing if a batch exceeds ten seconds of the quota, so the router must write small batches."""
+    cluster = await asyncio.to_thread(kafka.topics, 1)
+    async with connect(cluster, inbox=True) as publisher:
+        for _ in range(130):
+            await publisher.publish(MemoryEvent(user="ann", text=TEXT))
+    await forward(cluster)
+
+    set_quota(cluster.servers, cluster.prefix, 64 << 10, "consumer_byte_rate")
+    log, commands = KafkaLog(replace(cluster, client_id=cluster.prefix)), []
+    try:
+        await log.bounds(0)
+        while len(commands) < 130:
+            commands += await log.commands(0, len(commands), 500)
+    finally:
+        await log.close()
+    assert [command.offset for command in commands] == list(range(130))
