@@ -1,0 +1,109 @@
+"""The routers' pacer, against simulated partitions that process commands at a fixed rate."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import Position
+from mnemolog.workers.inbox import pacing
+from mnemolog.workers.inbox.pacing import Pacer
+
+pytestmark = pytest.mark.unit
+COST = 20_000
+ROUTER_RATE = 500
+
+
+class Simulation:
+    """One router with an endless backlog, spread evenly over partitions. Rates are in commands per second."""
+
+    def __init__(self, monkeypatch, *rates):
+        self.rates = list(rates)
+        self.now = 0.0
+        self.sent = dict.fromkeys(range(len(rates)), 0)
+        self.processed = [0.0] * len(rates)
+        self.longest_wait = 0.0
+        self.reads = 0
+        self.is_store_down = False
+        self.pacer = Pacer(self.read_checkpoint, lambda: self.now)
+        monkeypatch.setattr(pacing, "asyncio", SimpleNamespace(sleep=self.sleep, timeout=asyncio.timeout))
+
+    async def read_checkpoint(self, partition):
+        self.reads += 1
+        if self.is_store_down:
+            raise Unavailable
+        return Checkpoint(0, Position(0, int(self.processed[partition])))
+
+    async def sleep(self, seconds):
+        self.now += seconds
+        for partition, rate in enumerate(self.rates):
+            self.processed[partition] = min(self.sent[partition], self.processed[partition] + rate * seconds)
+            if rate:
+                self.longest_wait = max(self.longest_wait, self.count_queued(partition) / rate)
+
+    def count_queued(self, partition):
+        return self.sent[partition] - self.processed[partition]
+
+    def run(self, seconds, cost=COST):
+        """Forward for some simulated seconds, and return how many commands the first partition has processed."""
+
+        async def forward():
+            deadline = self.now + seconds
+            while self.now < deadline:
+                loads = [((sum(self.sent.values()) + index) % len(self.rates), cost) for index in range(50)]
+                async with self.pacer.admit(loads, self.sent) as count:
+                    for partition, _ in loads[:count]:
+                        self.sent[partition] += 1
+                await self.sleep(count / ROUTER_RATE)
+
+        before = self.processed[0]
+        asyncio.run(forward())
+        return self.processed[0] - before
+
+
+@pytest.mark.parametrize("rate", [5, 30, 100])
+def test_a_backlog_keeps_the_partitions_busy_and_their_queues_short(monkeypatch, rate):
+    simulation = Simulation(monkeypatch, rate, rate)
+    assert simulation.run(60) > 0.97 * 60 * rate
+    assert simulation.longest_wait < 3
+
+
+def test_a_stalled_partition_delays_the_others_only_briefly(monkeypatch):
+    simulation = Simulation(monkeypatch, 50, 0)
+    assert simulation.run(60) > 50 * 53
+    assert simulation.longest_wait < 3
+
+
+def test_the_queue_of_a_recovered_partition_drains_while_the_inbox_keeps_moving(monkeypatch):
+    simulation = Simulation(monkeypatch, 50, 0)
+    simulation.run(30)
+    simulation.rates[1] = 50
+    assert simulation.count_queued(1) > 1_000
+    assert simulation.run(20) > 0.4 * 20 * 50
+
+    simulation.run(40)
+    assert simulation.count_queued(1) < 3 * 50
+
+
+def test_a_quiet_period_does_not_permit_a_burst_of_large_commands(monkeypatch):
+    simulation = Simulation(monkeypatch, 10 * ROUTER_RATE)
+    simulation.run(20, cost=1_000)
+    simulation.rates[0] = 5
+    simulation.run(20, cost=500_000)
+    assert simulation.longest_wait < 3
+
+
+def test_the_router_continues_while_the_store_is_down(monkeypatch):
+    simulation = Simulation(monkeypatch, 50)
+    simulation.is_store_down = True
+    simulation.run(25)
+    assert simulation.sent[0] >= 25 * ROUTER_RATE - 1
+    assert simulation.reads == 3
+
+
+def test_light_traffic_does_not_read_the_store(monkeypatch):
+    simulation = Simulation(monkeypatch, 50)
+    simulation.run(0.05, cost=1_000)
+    assert (simulation.sent[0], simulation.reads) == (50, 0)
