@@ -10,6 +10,7 @@ import pytest
 from mnemolog.domain.aggregates.named_session import AddEvent, AgentEvent, EventOwner
 from mnemolog.domain.aggregates.session_commands import NamedEventChange
 from mnemolog.domain.ports.changes import ChangeFilter
+from mnemolog.domain.values.fact_lists import of_tenant
 from mnemolog.domain.values.streams import own_id
 from mnemolog.service import paging
 from mnemolog.service.audit import change_feed, event_types, newest_first
@@ -123,6 +124,17 @@ def test_appends_of_other_types_are_not_decoded(monkeypatch):
     assert read_backwards(feed, of_type("refund")) == []
 
 
+def test_one_streams_changes_cost_only_that_stream():
+    session = Session(2)
+    session.pipeline.say(add_event("other", count=50))
+    own = ACME._replace(stream=session.id)
+    expected = ["session-created", "event-appended", "event-appended"]
+
+    assert session.count_reads(lambda feed: feed.poll(own, "start", 100)) == (expected, 3)
+    assert session.count_reads(lambda feed: feed.page(own, None, 100)) == (expected[::-1], 3)
+    assert session.count_reads(lambda feed: feed.page(own._replace(tenant="other"), None, 100)) == ([], 0)
+
+
 def store_large_events(partitions):
     pipeline = Pipeline(partitions)
     for number in range(12):
@@ -164,7 +176,8 @@ def test_the_newest_page_buffers_few_large_records(monkeypatch):
 
     async def read_all():
         ends = await newest_first.read_view_offsets(pipeline.store, 1)
-        reader, offsets = newest_first.NewestFirst(pipeline.log, pipeline.store, "acme", ends, 1_000, take), []
+        reader = newest_first.NewestFirst(pipeline.log, pipeline.store, of_tenant("acme"), ends, 1_000, take)
+        offsets = []
         while record := await reader.peek():
             offsets.append(record.offset)
             reader.advance()
