@@ -58,7 +58,7 @@ class SessionWriter:
 
         # `is_whole` is only needed to cancel a rewind. Otherwise it would make an outdated session look like a fork.
         states = await self._sync(messages, store=True, is_whole=bool(rewound))
-        return sum(held.state == "gone" for held in states)
+        return sum(synced.state == "gone" for synced in states)
 
     async def store_memories(self, events: Sequence[Event], metadata: Mapping[str, Any]) -> None:
         """Store the events as memories sequentially, so that a failure leaves no gaps."""
@@ -79,7 +79,7 @@ class SessionWriter:
         """
         spoken = [*{event.id: event for event in events if has_words(event)}.values()]
         states = await self._sync([*map(_make_stub, spoken)])
-        unknown = [event for event, held in zip(spoken, states, strict=True) if held.state == "unknown"]
+        unknown = [event for event, synced in zip(spoken, states, strict=True) if synced.state == "unknown"]
         entries = await map_concurrently(
             lambda event: find_by_key(self._memory, self._user, self._agent, self.make_key(event)), unknown
         )

@@ -43,7 +43,7 @@ def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
     return [message for message in chat[start:] if is_step(message)]
 
 
-def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
+def describe_for_sync(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
     """Convert a message to the form that `Conversation.sync` compares."""
     entry = _describe(message)
     if not is_spoken(message):

@@ -74,7 +74,7 @@ class TurnWriter:
         self._chat = chat
         messages = [message for message in chat if message.id and (is_spoken(message) or history.is_step(message))]
         new_ids = self._find_new_ids(chat)
-        entries = [history.describe_held(message, is_new=message.id in new_ids) for message in messages]
+        entries = [history.describe_for_sync(message, is_new=message.id in new_ids) for message in messages]
 
         states = await self._fetch_states(entries, has_thread=has_thread)
         self._record_states(messages, states)
@@ -92,7 +92,9 @@ class TurnWriter:
 
     async def has_left_all_behind(self) -> bool:
         """Return whether a run contains only new questions, although its conversation already has messages."""
-        has_history = self._stored_ids or self.gone_ids or any(isinstance(held, AIMessage) for held in self.run.chat)
+        has_history = (
+            self._stored_ids or self.gone_ids or any(isinstance(message, AIMessage) for message in self.run.chat)
+        )
         if has_history or not self.turn.get("must_store_question"):
             return False
         return bool(await self.conversation.messages(last=1, withdrawn=False))
