@@ -1,12 +1,12 @@
-"""Import chats and memories that other products have exported.
+"""Import chats and memories exported from other products.
 
     with Memory("./memory") as memory:
         report = import_items(memory, read_exports([Path("export.zip")]), user="ann")
 
-`files` opens archives and folders, `json_stream` and `tables` cut a file into records, a reader in `readers` turns a
-record into items, `owners` decides whose they are, `projects` where those of coding agents belong, and `writer` stores
-what is new. All of it streams: one conversation or Markdown file is in memory at a time. Only a shared handbook is read
-whole before it is stored.
+`files` opens archives and folders, and `json_stream` and `tables` split files into records. The `readers` turn records
+into items, `owners` assigns them to users, `projects` assigns coding agents' items to projects, and `writer` stores the
+new ones. Everything is streamed, so only one conversation or Markdown file is in memory at a time. The exception is a
+shared handbook, which is read in full before it is stored.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tell what a rule no longer says from a mere change of its form, such as a new label or less markup."""
+"""Distinguish content that was removed from a rule from formatting changes, such as a new label or less markup."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from collections.abc import Iterable
 from mnemolog.client.importer.units.unit import PART_NAME
 
 _MARKUP = re.compile(r"</?[A-Za-z][^<>]{0,500}+>|(?<=\])\([^()\s]{0,500}+\)|^[ \t]*+\d{1,3}[.)] ", re.MULTILINE)
-"""A tag such as `<TabItem value="de">`, a link's target, or the number of a list's item."""
+"""Matches a tag such as `<TabItem value="de">`, a link target, or a list item's number."""
 _BORDER = re.compile(r"(?<=[.!?])\s|(?<=。)|[:;]\s| [/>] |[\n|]|<!--|-->|%%|:::\w*+|[{}\[\]]")
 """The end of a sentence, line, label or cell, or a delimiter of a comment, an admonition or a link."""
 _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
-"""The full stop counts, so that "It is free." is no part of "It is free for members."."""
+"""Full stops are tokens, so that "It is free." does not match inside "It is free for members."."""
 
 
 class NewWording:
     """The texts that an import has added."""
 
     def __init__(self, texts: Iterable[tuple[str, str]]) -> None:
-        """Take each text after the origin of its page."""
+        """`texts` contains (page origin, text) pairs."""
         self._texts: dict[str, list[str]] = defaultdict(list)
         for origin, text in texts:
             self._texts[origin].append(text)
         self._tokens: dict[str, str] = {}
 
     def find_lost(self, origin: str, old_text: str) -> str:
-        """Return the sentences and labels of an old text that the new texts of its page lack, one on each line."""
+        """Return the sentences and labels of an old text that are missing from its page's new texts, one per line."""
         if origin not in self._tokens:
             self._tokens[origin] = "\n".join(_join_tokens(_MARKUP.sub(" ", text)) for text in self._texts[origin])
         new_tokens = self._tokens[origin]

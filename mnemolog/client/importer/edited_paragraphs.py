@@ -1,7 +1,7 @@
-"""Keep a paragraph out that was retired or corrected here, also after its neighbours have changed in the file.
+"""Keep retired or corrected paragraphs from being reimported when neighbouring paragraphs change.
 
-A unit is known by its text, so a change in one paragraph makes a new unit of all of them. That unit is stored without
-the paragraphs that an edit has removed, and says that it is incomplete. A list or a procedure counts as one paragraph.
+Units are identified by their text, so changing one paragraph creates a new unit. That unit is stored without the
+paragraphs that an edit removed, and is marked as incomplete. A list or procedure counts as one paragraph.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from mnemolog.client.models import Entry
 
 
 class _Section(NamedTuple):
-    """What is stored under the same headings. All texts are without their layout.
+    """The memories stored under one set of headings. All texts have their layout removed.
 
-    `imported_bodies` are the memories as they were imported, and `shared_lines` are what the current ones say.
-    `edits` are the retired and corrected memories, oldest first, each with the lines that it was imported with.
+    `imported_bodies` contains the memories as they were imported, and `shared_lines` contains the current memories'
+    lines. `edits` lists the retired and corrected memories, oldest first, each with its originally imported lines.
     """
 
     imported_bodies: set[str]
@@ -31,7 +31,7 @@ class _Section(NamedTuple):
 
 
 def omit_edited_paragraphs(pages: PageUnits, stored: StoredUnits, report: ImportReport) -> PageUnits:
-    """Return the pages' units without the paragraphs that were retired or corrected here, and report those."""
+    """Remove and report the paragraphs that were retired or corrected in mnemolog."""
     sections = _index_sections(stored)
     shortened_pages: PageUnits = {page: {} for page in pages}
     for page, units in pages.items():
@@ -43,7 +43,7 @@ def omit_edited_paragraphs(pages: PageUnits, stored: StoredUnits, report: Import
 
 
 def _index_sections(stored: StoredUnits) -> defaultdict[str, _Section]:
-    """Group the stored memories by the headings with which they begin, such as "Travel / Hotels: "."""
+    """Group the stored memories by their leading headings, such as "Travel / Hotels: "."""
     sections: defaultdict[str, _Section] = defaultdict(lambda: _Section(set(), set(), []))
     for entry in sorted([*stored.imported, *stored.retired_by_hand], key=attrgetter("created")):
         if entry.metadata.get(FORM) != BY_SECTION:
@@ -62,10 +62,10 @@ def _index_sections(stored: StoredUnits) -> defaultdict[str, _Section]:
 
 
 def _shorten_unit(unit: Unit, section: _Section, report: ImportReport) -> Unit | None:
-    """Return a unit without the paragraphs that its section's edits have removed, or None if it has no others."""
+    """Remove a unit's edited paragraphs. Return None if no paragraphs remain."""
     for entry, imported_lines in section.edits:
         if remove_layout(unit.body) in section.imported_bodies:
-            break  # This unit is not new. If it was edited, the writer keeps it out as a whole.
+            break  # This unit is not new. If it was edited, the writer skips all of it.
 
         kept = []
         for paragraph in unit.paragraphs:

@@ -1,4 +1,4 @@
-"""Helpers shared by the readers: common field names, and builders of messages and conversations."""
+"""Helpers shared by the readers: common field names, and builders for messages and conversations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
 TEXT_FIELDS = ("content", "text", "value", "message", "body", "parts")
 USER_FIELDS = ("user_id", "userId", "user", "username", "person")
 MORE_USER_FIELDS = ("user_email", "userEmail", "user_name", "userName", "owner_id", "owner_email")
-"""Rarer names, which `guess_user` tries when a record has none of `USER_FIELDS`."""
+"""Less common field names, which `guess_user` tries if a record has none of `USER_FIELDS`."""
 EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 TIME_FIELDS = (
     *("created_at", "create_time", "created", "timestamp", "time", "date", "at", "sent_at"),
@@ -37,20 +37,20 @@ _ROLES = {
     **dict.fromkeys(("tool", "function"), "tool"),
 }
 _NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
-"""Roles of log lines and tool steps. Skipping these is expected, and not reported as an unknown role."""
+"""Roles used for log lines and tool steps. These are skipped without being reported as unknown."""
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 SPEAKER_CHARACTERS = 40
-_HASH_DIGITS = 12  # Stored keys have these hashes, so a change would make the next import add its items again.
+_HASH_DIGITS = 12  # Stored keys contain these hashes, so changing this would make the next import create duplicates.
 _REASONING = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
-"""Reasoning that begins an answer: `<think>…</think>`, `<thinking>…</thinking>` or `:::thinking … :::`."""
+"""Matches reasoning at the start of an answer: `<think>`, `<thinking>` or `:::thinking` blocks."""
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a reader knows about the file: its name without the suffix, and how its dates are written.
+    """Information about the file being read: its name without the suffix, and its date format.
 
-    `addresses` are those of the export's accounts, by their ids.
+    `addresses` maps the export's account ids to email addresses.
     """
 
     stem: str
@@ -96,13 +96,13 @@ def make_hasher(prefix: str) -> Callable[[str], str]:
 
 
 def find_name(fields: Fields, *names: str) -> str:
-    """Return the first of these fields that is a text or a whole number; empty if there is none."""
+    """Return the first of these fields that is a string or an integer, or "" if there is none."""
     values = (fields.get(name) for name in names)
     return next((repair_text(str(value)) for value in values if type(value) in {str, int} and str(value).strip()), "")
 
 
 def guess_user(fields: Fields, *more_names: str) -> str:
-    """Return the user of a record without any of `USER_FIELDS`, from rarer fields or from its metadata."""
+    """Find a record's user in less common fields or in its metadata, when it has none of `USER_FIELDS`."""
     names = (*MORE_USER_FIELDS, *more_names)
     return find_name(fields, *names) or find_name(as_dict(fields.get("metadata")), "user_id", "userId")
 
@@ -137,9 +137,9 @@ def find_role(fields: Fields) -> str | None:
 def parse_message(
     value: object, source: Source, clean: Callable[[str], str] | None = None
 ) -> ExportedMessage | Skipped:
-    """Parse a message, or return why it is skipped.
+    """Parse a message, or return the reason for skipping it.
 
-    Readers of a known product pass `clean` to strip the text, and their skips are never reported as unknown.
+    Readers for known products pass `clean` to strip the text. Their skipped messages are never reported as unknown.
     """
     fields = as_dict(value)
     role = find_role(fields)
@@ -150,7 +150,8 @@ def parse_message(
         opens_turn = role == "user" and bool(raw_text.strip())
         return Skipped(opens_turn=opens_turn) if clean else explain_skip(fields, *ROLE_FIELDS, "type")
 
-    metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
+    # Known products only store internal data here.
+    metadata = None if clean else as_dict(fields.get("metadata")) or None
     return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw_text)
 
 
@@ -160,7 +161,7 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
     speaker = find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields)
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
 
-    # A `Skipped` without arguments is expected, such as a tool call. A cause may be reported as a loss.
+    # A `Skipped` without arguments is expected, as for a tool call. One with a cause may be reported as data loss.
     if role is not None:
         return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
     if speaker.lower() in {*_NON_SPEAKER_ROLES, *_HIDDEN_PART_TYPES}:
@@ -171,7 +172,7 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
 def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
     """Yield a conversation and its skip counts.
 
-    Without an id or title, it is named by a hash of its first message, which is the same in a later export.
+    A conversation without an id or title is named by a hash of its first message, which is stable across exports.
     """
     messages = [message for message in parsed if isinstance(message, ExportedMessage)]
     for skipped, count in Counter(item for item in parsed if isinstance(item, Skipped)).items():
@@ -193,7 +194,7 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
 
 
 def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield the conversation of a coding agent, masked and flagged as the hooks would store it."""
+    """Yield a coding agent's conversation, masked and flagged the same way as by the hooks."""
     for item in build_chat(about, list(_flag_rule_turns(parsed)), source):
         if isinstance(item, Chat):
             messages = [replace(message, text=mask_secrets(message.text)) for message in item.messages]
@@ -217,7 +218,7 @@ def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[Ex
 
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:
-    """Assign items to an account of the product, if the export names one or lists several."""
+    """Assign items to a product account, if the export specifies one or lists several."""
     has_several = len(source.addresses) > 1
     account = (
         Account(account_id, source.addresses.get(account_id, ""), has_several) if account_id or has_several else None
@@ -229,7 +230,7 @@ def assign_account(items: Iterable[Item], account_id: str, source: Source) -> It
 def trace_branch(nodes: Mapping[str, Fields], last: str, *parent_fields: str) -> list[Fields]:
     """Return the path from a tree's root to the node `last`, oldest first."""
     branch: dict[str, Fields] = {}
-    # The second condition ends the walk if the parents of a damaged export form a cycle.
+    # The second condition stops the loop if a damaged export contains a cycle.
     while last in nodes and last not in branch:
         branch[last] = nodes[last]
         last = find_name(nodes[last], *parent_fields)

@@ -18,7 +18,7 @@ from typing import IO, Any, cast
 from mnemolog.domain.values.errors import Malformed, Unavailable
 
 MAX_UNPACKED = 4 << 30
-"""Bytes of text in an archive. Pictures and sound are not read, and do not count."""
+"""The maximum bytes of text in an archive. Images and audio are not read, and do not count."""
 TABLES = {".csv", ".tsv"}
 MARKDOWN = {".md", ".markdown", ".mdx"}
 CONVERT = "convert it to Markdown first, for example with `markitdown FILE -o FILE.md`"
@@ -27,14 +27,14 @@ _ASSETS = {
     *(".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".avif", ".heic", ".ico"),
     *(".mp3", ".wav", ".ogg", ".m4a", ".mp4", ".mov", ".webm", ".woff", ".woff2", ".ttf", ".css", ".js"),
 }
-"""Pictures, sound and the parts of a site, which nobody expects among memories. Any other file may be a document."""
+"""Images, audio and website assets, which are ignored. Any other file may be a document."""
 _BLOCK_BYTES = 1 << 20
 _DIRECTORY_BYTES = 16 << 20
-"""The largest central directory that is read from a nested archive."""
+"""The maximum size of a nested archive's central directory."""
 _PORTAL_FOLDER = "User Online Activity"
 _PORTAL_CHATS = "Conversations_"
 _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
-"""OpenAI's Privacy Portal packs ChatGPT's export and the user's uploads into archives within an archive."""
+"""OpenAI's Privacy Portal puts the ChatGPT export and the user's uploads in nested archives."""
 _READ_ERRORS = (OSError, EOFError, RuntimeError, UnicodeDecodeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
 """zipfile raises RuntimeError for an encrypted member, and for an unsupported compression method."""
 _TOO_LARGE = (
@@ -44,7 +44,7 @@ _TOO_LARGE = (
 
 @dataclass(frozen=True, slots=True)
 class ExportFile:
-    """A file. `label` names it in messages. `named` is false if it was found in a folder or an archive."""
+    """An input file. `label` is its name in messages. `named` is false if it was found in a folder or archive."""
 
     label: str
     path: PurePath
@@ -54,7 +54,7 @@ class ExportFile:
 
     @property
     def is_readable(self) -> bool:
-        """Whether the file is read. Other documents are only counted."""
+        """Whether the file can be imported. Other documents are only counted."""
         return self.named or self.path.suffix.lower() in _SUFFIXES
 
     def read_blocks(self) -> Iterator[bytes]:
@@ -73,7 +73,7 @@ class ExportFile:
 
 
 def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
-    """Return the files in or below a path; `archives` keeps them open. Raises Malformed, Unavailable."""
+    """Return the files at or under a path. `archives` keeps them open. Raises Malformed, Unavailable."""
     try:
         if path.is_dir():
             return _list_folder(path, archives)
@@ -86,12 +86,12 @@ def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
 
 
 def describe_file(path: Path, *, named: bool = False) -> ExportFile:
-    """Return a file on the disk. Raises OSError."""
+    """Describe a file on disk. Raises OSError."""
     return ExportFile(str(path), _strip_gz(path), path.stat().st_size, lambda: path.open("rb"), named)
 
 
 def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
-    """Return the export files below a folder, followed by those in its zip archives."""
+    """Return the export files under a folder, followed by those in its zip archives."""
     paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not is_hidden(path.relative_to(folder))]
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
@@ -114,12 +114,12 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
 
     files = _list_members(archive, path)
 
-    # zipfile never reads more than a member declares.
+    # zipfile never reads more than a member's declared size.
     unpacked_bytes = sum(file.size for file in files if file.is_readable)
     for member in archive.infolist():
         name = _parse_member_name(member)
         if _is_portal_archive(name) and not is_hidden(name):
-            # An archive hardly compresses a second time, so the size of its pictures does not count here either.
+            # A nested archive barely compresses, so this also excludes the size of its images.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
             if unpacked_bytes <= MAX_UNPACKED:
                 inner_files = _list_inner_archive(archive, member, f"{path}/{name}", archives)
@@ -133,7 +133,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
 
 
 def _list_members(archive: zipfile.ZipFile, path: Path) -> list[ExportFile]:
-    """Return the exports and documents that are directly in an archive, in the order of their names."""
+    """Return an archive's exports and documents, sorted by name and excluding nested archives."""
     members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
     is_wanted = _select_portal_chats([file.path for file in members])
     if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
@@ -148,7 +148,7 @@ def _is_portal_archive(path: PurePath) -> bool:
 def _list_inner_archive(
     outer: zipfile.ZipFile, member: zipfile.ZipInfo, label: str, archives: ExitStack
 ) -> list[ExportFile]:
-    """Return ChatGPT's conversation files in offset order, as a backward seek decompresses the outer member again.
+    """Return ChatGPT's conversation files in offset order, because seeking backwards restarts decompression.
 
     Raises Malformed if the archive's files overlap.
     """
@@ -163,9 +163,9 @@ def _list_inner_archive(
 
 
 class _InnerArchive:
-    """A zip member that is read as an archive, with a cap on each read.
+    """Wraps a nested zip archive, and limits the size of each read.
 
-    zipfile reads the central directory in one piece, whatever size is declared.
+    zipfile reads the central directory in one call, regardless of its declared size.
     """
 
     def __init__(self, member: IO[bytes]) -> None:
@@ -208,7 +208,7 @@ def _parse_member_name(member: zipfile.ZipInfo) -> PurePosixPath:
 
 
 def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool]:
-    """Return a filter that keeps only the chats of a Privacy Portal export. Its other files may be about anybody."""
+    """Return a filter that keeps only the chats in a Privacy Portal export. Other files could be about anyone."""
     roots = {parent.parent for path in paths for parent in path.parents if parent.name == _PORTAL_FOLDER}
 
     def is_wanted(path: PurePath) -> bool:
@@ -228,19 +228,19 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
 
     def is_export(file: ExportFile) -> bool:
         if not chatgpt_folders.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
-            return False  # an upload: it may be any table or page, and about anybody
+            return False  # an upload, which could be about anyone
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
-            return False  # OpenMemory's second copy, which names no owner
+            return False  # OpenMemory's duplicate, which has no owner
         return file.path.suffix.lower() not in _ASSETS
 
     return list(filter(is_export, files))
 
 
 def _strip_gz(path: PurePath) -> PurePath:
-    """Return `chats.json` for `chats.json.gz`, as the suffix selects the reader."""
+    """Convert `chats.json.gz` to `chats.json`, because the suffix selects the reader."""
     return path.with_suffix("") if path.suffix.lower() == ".gz" else path
 
 
 def is_hidden(path: PurePath) -> bool:
-    """Tell whether a path within a folder or an archive is left out as hidden."""
+    """Return whether a path in a folder or archive is hidden, and so should be skipped."""
     return any(part.startswith((".", "__MACOSX")) for part in path.parts)

@@ -1,8 +1,8 @@
 """Store the memories of an export.
 
-1. A memory is known by its key. It follows the export until somebody corrects or retires it here.
-2. A memory that its Markdown file no longer has is retired, and so is a memory that has expired in the export.
-3. A shared row of a table may replace an earlier form, whose pin, correction or retirement then holds for it.
+1. Memories are identified by key. They track the export until someone corrects or retires them here.
+2. A memory is retired if it was removed from its Markdown file, or has expired in the export.
+3. A shared table row may replace an earlier format, and inherits its pin, correction or retirement.
 
 *Here* means in mnemolog, as opposed to in the export. The `_plan_…` methods return the row to write, or None.
 """
@@ -50,40 +50,40 @@ class MemoryWriter:
         self._target = target
         self._report = target.report
         self._pending: dict[_Identity, tuple[str, Row]] = {}
-        """The next batch: each row after its place in the export, which error messages name."""
-        self._retired: dict[tuple[str, str], set[str | None]] = {}  # the keys retired by hand, by user and agent
+        """The next batch, as pairs of a location in the export (for error messages) and a row."""
+        self._retired: dict[tuple[str, str], set[str | None]] = {}  # manually retired keys, by user and agent
         self._superseded: list[Entry] = []
         """Memories that `retire_stale` will retire, because they have a new key or have expired."""
 
         # For Markdown files:
-        self._origins: set[tuple[str, str, str]] = set()  # each file, after its user and agent
+        self._origins: set[tuple[str, str, str]] = set()  # (user, agent, origin) for each file
         self._origins_by_memory: defaultdict[_Identity, set[str]] = defaultdict(set)
         self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
-        """By id, the unchanged memories that were found in another file than they came from."""
+        """Unchanged memories that have moved to a different file, by id."""
 
         # For shared tables:
         self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
         self._shared_rows: set[tuple[str, str, str]] = set()  # each row's agent, key and text
-        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each former form, with its new ones
+        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each old row, with its replacements
         self.failed_rows = FailedRows()
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
-        """Record that a Markdown file was read, so that the memories which it lacks are retired."""
+        """Record that a Markdown file was read, so that memories removed from it are retired."""
         self._origins.add((user, agent, origin))
 
     def add_memory(self, item: ExportedMemory) -> None:
-        """Import a memory with the next batch. A shared row waits for `write_tables`, as its table decides its form."""
+        """Queue a memory for the next batch. Shared rows wait for `write_tables`, which chooses their format."""
         if item.user == SHARED and item.forms:
             self._waiting_rows[item.agent].setdefault(item.table, []).append(SharedRow(item, item.forms))
             return
 
-        if item.former_key:  # Only the memories of Markdown files have one.
+        if item.former_key:  # Only set for memories from Markdown files.
             self._origins_by_memory[_identify(item)].add(item.metadata[ORIGIN])
             self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
         self._queue(item, former=item)
 
     def write_tables(self, *, new_form: bool) -> None:
-        """Store the shared rows, and then retire their former forms and answers."""
+        """Store the shared rows, and then retire their old formats and answers."""
         for agent, rows_by_table in self._waiting_rows.items():
             forms = TableForms(self._target, agent, new_form=new_form)
             tables = SharedTables(self._target, agent, self.failed_rows)
@@ -101,7 +101,7 @@ class MemoryWriter:
             tables.add_row(item, former.key)
 
         if not item.expires:
-            # Equal rows may differ in another column, and would overwrite each other in every import.
+            # Skip duplicates, which may differ in another column and would overwrite each other on every import.
             if (item.agent, item.key, item.text) in self._shared_rows:
                 self._report.memories += 1
                 return
@@ -113,8 +113,8 @@ class MemoryWriter:
             row["metadata"] = row["metadata"] | {TABLE: item.table}
 
     def _queue(self, item: ExportedMemory, former: ExportedMemory) -> Row | None:
-        """Count a memory, and return its row in the next batch if it needs a write. Report an invalid memory."""
-        # A key that comes twice must be planned against what its first occurrence has stored.
+        """Count a memory, and return its queued row if it needs to be written. Invalid memories are reported."""
+        # Flush before a repeated key, so that it is compared with what its first occurrence stored.
         if _identify(item) in self._pending or len(self._pending) == BATCH_ITEMS:
             self.flush()
 
@@ -137,7 +137,7 @@ class MemoryWriter:
         return row
 
     def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
-        """Plan a memory that may be stored in a `former` form, whose pin, correction or retirement then holds."""
+        """Plan a memory that may be stored in a `former` format, carrying over its pin, correction or retirement."""
         if item.text == former.text:
             return self._plan_memory(item, has_expired=has_expired)
 
@@ -191,7 +191,7 @@ class MemoryWriter:
         return _make_row(item, None)
 
     def _plan_update(self, item: ExportedMemory, stored: Entry, *, has_expired: bool) -> Row | None:
-        """Return the row that updates a stored memory; None if it is up to date, was changed here, or has expired."""
+        """Return the row that updates a stored memory, or None if it is current, edited here, or expired."""
         if not has_expired and _is_same(stored, item):
             if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not is_changed_here(stored):
                 self._moved[stored.id] = stored, item
@@ -217,7 +217,7 @@ class MemoryWriter:
         return next(iter(self._target.memory.list(user=item.user, agent=item.agent, key=key, limit=1)), None)
 
     def _is_retired(self, item: ExportedMemory, keys: Sequence[str]) -> bool:
-        """Tell whether somebody has retired the memory here."""
+        """Return whether somebody has retired the memory here."""
         owners = [(item.user, agent) for agent in ([item.agent, AGENT] if item.project else [item.agent])]
         for user, agent in owners:
             if (user, agent) not in self._retired:
@@ -226,12 +226,12 @@ class MemoryWriter:
         return any(not self._retired[owner].isdisjoint(keys) for owner in owners)
 
     def retire_stale(self, unreadable: set[str]) -> None:
-        """Retire the memories that their files no longer have, unless somebody has corrected them here."""
+        """Retire the memories that were removed from their files, unless they were corrected here."""
         self._follow_moved()
 
         stale = {entry.id: entry for entry in self._superseded}
         for user, agent, origin in self._origins:
-            if origin in unreadable:  # A paragraph that seems to be gone may come after the damage.
+            if origin in unreadable:  # A missing paragraph may just come after the damage.
                 continue
             for entry in self._target.list_memories(user=user, agent=agent, where={ORIGIN: origin}):
                 if _Identity(user, agent, entry.key) in self._origins_by_memory:
@@ -250,7 +250,7 @@ class MemoryWriter:
         )
 
     def _follow_moved(self) -> None:
-        """Reassign each moved memory to the file that now has it, so that a change of that file can retire it."""
+        """Reassign each moved memory to its new file, so that a later change to that file can retire it."""
         for entry, item in self._moved.values():
             if entry.metadata.get(ORIGIN) not in self._origins_by_memory[_identify(item)]:
                 self._target.replace_metadata(entry, item.metadata)
@@ -269,7 +269,7 @@ def _identify(item: ExportedMemory) -> _Identity:
 
 
 def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
-    """Return a memory's row. An update expects the stored version, so that it overwrites no concurrent correction."""
+    """Build a memory's row. Updates check the stored version, so they never overwrite a concurrent correction."""
     row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
     if stored is not None and stored.key == item.key:
         row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
@@ -277,10 +277,10 @@ def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
 
 
 def _is_same(stored: Entry, item: ExportedMemory) -> bool:
-    """Tell whether a memory is as the export has it."""
+    """Return whether a stored memory matches the export."""
     if stored.text != item.text:
         return False
-    if item.former_key and ORIGIN in stored.metadata:  # A paragraph may be in several files, so only its text counts.
+    if item.former_key and ORIGIN in stored.metadata:  # A paragraph may be in several files, so compare only its text.
         return True
     expires = datetime.fromisoformat(item.expires) if item.expires else None
     return stored.expires == expires and _drop_bookkeeping(stored.metadata) == _drop_bookkeeping(item.metadata)

@@ -1,4 +1,4 @@
-"""Tell apart the pages that have the same title, such as `Germany/leave.md` and `Canada/leave.md`."""
+"""Distinguish pages with the same title, such as `Germany/leave.md` and `Canada/leave.md`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mnemolog.domain.text.page_subjects import name_subject
 
 
 def label_namesakes(units: Mapping[Page, Sequence[Unit]]) -> dict[Page, str]:
-    """Return the folders in which pages of the same title differ, by page. Mere copies need no label."""
+    """Label pages that share a title with the folders in which they differ. Identical copies get no label."""
     groups: defaultdict[tuple[str, str], list[Page]] = defaultdict(list)
     for page, page_units in units.items():
         if page_units and page.imported_folder:

@@ -1,7 +1,7 @@
 """Find the fields that may name a record's owner, such as `owner` or `email`.
 
-Such a field may just as well name a book's author or a contact. So it decides ownership only if the caller picks a
-person by one of its values. Otherwise `Owners` warns if a field names several people.
+Such a field could also name a book's author or a contact, so it only determines ownership if the caller selects a user
+by one of its values. Otherwise, `Owners` warns if the field names several people.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ _MOST_HINTS = 20
 
 
 def find_owner_hints(record: Fields) -> frozenset[OwnerHint]:
-    """Return the fields of a record and its metadata that are named like a person, or hold an e-mail address."""
-    if find_role(record) not in {None, "user"}:  # An answer's author is no owner.
+    """Return the record and metadata fields whose names suggest a person, or that contain an email address."""
+    if find_role(record) not in {None, "user"}:  # An answer's author is not an owner.
         return frozenset()
     hints = chain(_list_hints(record, ""), _list_hints(as_dict(record.get("metadata")), "metadata."))
     return frozenset(islice(hints, _MOST_HINTS))

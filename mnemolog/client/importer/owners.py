@@ -1,8 +1,8 @@
-"""Assign each item of an export to a user. Nobody gets an item that the export attributes to somebody else.
+"""Assign each item in an export to a user. Items that the export attributes to someone else are never reassigned.
 
-An export that names only one user is imported under the caller's name for that user. Whether it names a second
-user is known only at its end, so until then its items are spooled to an anonymous temporary file. Items that only
-hint at their owner are spooled too, until it is known which fields contain the name that the caller picked.
+An export with only one user is imported under the name that the caller gives. We only know that there is no second user
+at the end, so items are spooled to an anonymous temporary file until then. Items with only a hint of their owner are
+also spooled, until we know which fields contain the selected name.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _OwnedItem = Chat | ExportedMemory | ExportedPerson
 
 
 class Owners:
-    """Gives items to `user`, whom the export may call `from_user`; without `user`, to the users that they name."""
+    """Assigns items to `user`, whom the export may call `from_user`. Without `user`, items keep their own users."""
 
     def __init__(self, user: str | None, from_user: str | None) -> None:
         self._user = user
@@ -36,11 +36,11 @@ class Owners:
         self._named_accounts: set[Account] = set()
         self._left_out = Counter[Account]()
         self._renamed: Account | None = None
-        """The export's only account, if it is imported under the caller's name. It is set at the export's end."""
+        """The export's only account, if it is imported under the caller's name. This is set after the last item."""
         self._hinted_names: dict[str, dict[str, str]] = {}
-        """For each field that hints at an owner, example names by their case-folded form. They are for a notice."""
+        """Example names for each hint field, keyed by their case-folded form. They are used in a notice."""
         self._owner_fields: set[str] = set()
-        """The hint fields in which `from_user` was found, and which are therefore taken to name the owner."""
+        """The hint fields that contain `from_user`, and are therefore treated as identifying the owner."""
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items with their `user` set, omitting those that belong to somebody else."""
@@ -58,7 +58,7 @@ class Owners:
                 yield from self._assign_waiting(spool)
 
     def _assign_or_spool(self, item: _OwnedItem, spool: IO[bytes]) -> _OwnedItem | None:
-        """Return an item with its user. Return None if it is left out, or must wait for the end of the export."""
+        """Return an item with its user set, or None if it is skipped or must wait for the end of the export."""
         owner = Account(item.user) if item.user else item.account or _NOBODY
         if owner != _NOBODY:
             self._named_accounts.add(owner)
@@ -72,20 +72,20 @@ class Owners:
             self._collect_hints(item)
             return replace(item, user=user)
 
-        # This is provisional: if no second account appears, `assign` imports the spooled items after all.
+        # This is provisional. If no second account appears, `assign` imports the spooled items.
         self._left_out[owner] += 1
         if self._find_only_account():
             spool.write(_pickle_item(item, owner))
         return None
 
     def _find_deciding_hints(self, item: _OwnedItem) -> frozenset[OwnerHint]:
-        """Return an item's hints at its owner if they count, which they do only when the caller picks a name."""
+        """Return an item's owner hints, which only apply if the caller has selected a name."""
         if self._user and self._from_user and not isinstance(item, ExportedPerson):
             return item.owner_hints
         return frozenset()
 
     def list_problems(self) -> list[str]:
-        """Return a sentence for each user whose items were left out."""
+        """Return a message for each user whose items were skipped."""
         if not self._left_out:
             return []
         if not self._user:
@@ -128,7 +128,7 @@ class Owners:
         """Yield the spooled items, except those whose hints name somebody else."""
         end = spool.tell()
         spool.seek(0)
-        # If nothing in the export has the picked name, any field that hints at a user may be the one that was meant.
+        # If the selected name appears nowhere in the export, any hint field could be the intended one.
         is_name_known = bool(self._owner_fields) or any(map(self._is_wanted, self._named_accounts))
 
         while spool.tell() < end:
@@ -153,7 +153,7 @@ class Owners:
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
         for field, name in sorted(item.owner_hints):
-            if self._user == SHARED and field == "author":  # Shared articles are expected to have many.
+            if self._user == SHARED and field == "author":  # Shared articles are expected to have many authors.
                 continue
             names = self._hinted_names.setdefault(field, {})
             if len(names) < _EXAMPLE_NAMES:
@@ -169,7 +169,7 @@ class Owners:
         )
 
     def _find_only_account(self) -> Account | None:
-        """Return the user whose items were left out, if the export names nobody else so far."""
+        """Return the account whose items were skipped, if it is the only one seen so far."""
         if not self._user or self._from_user or len(self._named_accounts) != 1:
             return None
         (owner,) = self._named_accounts

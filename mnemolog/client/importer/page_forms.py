@@ -1,9 +1,10 @@
-"""Choose the form in which each shared page is stored, so that a new release undoes nobody's decision.
+"""Choose how to split each shared page, so that upgrading never undoes a user's edits.
 
-1. A new page is divided by section. A page of an earlier release is divided by paragraph, also after it has moved.
-2. With `new_form`, it is divided by section, unless its file still has a text that was corrected or retired here.
-3. Releases up to 0.6.0 made even smaller memories. If a corrected or retired one would return within a list or a
-   paragraph, its page is left as it is stored.
+1. New pages are split by section. Pages imported by an earlier release stay split by paragraph, even if they move.
+2. With `new_form`, those pages are split by section too, unless they still contain text that was corrected or retired
+   here.
+3. Releases up to 0.6.0 created even smaller memories. If a corrected or retired one would reappear inside a list or
+   paragraph, its page is not updated.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ PageUnits = dict[Page, dict[str, Unit]]
 
 @dataclass(slots=True)
 class ChosenForms:
-    """The `units` to store, and each page's form. `untouched_ids` are the memories of pages that are left out.
+    """The `units` to store, and each page's form. `untouched_ids` lists the memories of skipped pages.
 
-    `former_units` are those that the pages which change their form would otherwise have had.
+    `former_units` contains the units that converted pages would have had in their old form.
     """
 
     units: PageUnits
@@ -52,7 +53,7 @@ class ChosenForms:
 
 
 def parse(page: Page, form: int = BY_SECTION) -> ParsedPage:
-    """Divide a page into units of the given form."""
+    """Split a page into units of the given form."""
     name = repair_text(name_subject(page.source, page.path.parent.name))
     return parse_page(page.lines, name, is_mdx=page.is_mdx, by_paragraph=form == BY_PARAGRAPH)
 
@@ -60,13 +61,13 @@ def parse(page: Page, form: int = BY_SECTION) -> ParsedPage:
 def choose_forms(
     sections: Mapping[Page, Sequence[Unit]], stored: StoredUnits, report: ImportReport, *, new_form: bool
 ) -> ChosenForms:
-    """Return what to store of pages that were divided by section, and report those that keep an earlier form."""
+    """Choose the units to store, given each page's `sections`, and report pages that keep an earlier form."""
     chosen = ChosenForms(_key_units(sections, stored), dict.fromkeys(sections, BY_SECTION))
     earlier = _EarlierPages(chosen.units, stored)
 
     outdated_paths = []
     for page, entries in earlier.entries.items():
-        # Rule 3: even the form by paragraph would undo an edit, so skip the page.
+        # Rule 3: even splitting by paragraph would undo an edit, so skip the page.
         if merged := earlier.find_merged_edit(page):
             report.add_kept(f"{page.path} is not updated, because {_explain_edit(merged)}")
             del chosen.units[page]
@@ -79,7 +80,7 @@ def choose_forms(
             chosen.former_units.update(earlier.units[page])
             continue
 
-        # Rule 1: keep the form by paragraph. Report that only if the two forms differ.
+        # Rule 1: keep the paragraph-based form, and report this only if the new form would differ.
         if earlier.units[page].keys() != chosen.units[page].keys():
             if new_form and edit:
                 report.notices.append(f"{page.path} keeps its earlier form, because {_explain_edit(edit)}")
@@ -98,7 +99,7 @@ def _explain_edit(entry: Entry) -> str:
 
 
 def _key_units(units: Mapping[Page, Sequence[Unit]], stored: StoredUnits) -> PageUnits:
-    """Return the units with their folder labels. A page keeps its stored label, unless this import gives it one."""
+    """Return the units with their folder labels. A page keeps its stored label unless this import assigns one."""
     stored_labels = {}
     for entry in stored.imported:
         if FOLDER_LABEL in entry.metadata:
@@ -114,12 +115,12 @@ def _key_units(units: Mapping[Page, Sequence[Unit]], stored: StoredUnits) -> Pag
 
 
 class _EarlierPages:
-    """The pages that an earlier release has imported: their stored `entries`, and their `units` by paragraph."""
+    """The pages imported by an earlier release, with their stored `entries` and paragraph-based `units`."""
 
     def __init__(self, sections: PageUnits, stored: StoredUnits) -> None:
         self._stored = stored
         entries = [*stored.imported, *filter(is_from_page, stored.retired_by_hand)]
-        # One memory in the new form decides, so that the next import completes an interrupted change of form.
+        # One memory in the new form is enough, so that the next import finishes an interrupted conversion.
         converted = {entry.metadata[ORIGIN] for entry in entries if entry.metadata.get(FORM) == BY_SECTION}
         earlier_entries = [entry for entry in entries if entry.metadata[ORIGIN] not in converted]
 
@@ -131,7 +132,7 @@ class _EarlierPages:
         self.entries = self._assign_entries(earlier_entries, converted)
 
     def _assign_entries(self, entries: Sequence[Entry], converted: set[str]) -> dict[Page, list[Entry]]:
-        """Group memories by the pages that have their paths or, as after a move or in a copy, their texts."""
+        """Group memories by page, matching on the path or, for moved and copied pages, on the text."""
         pages_by_origin = {page.origin: page for page in self.units}
         pages_by_key = defaultdict(list)
         for page, units in self.units.items():
@@ -150,14 +151,14 @@ class _EarlierPages:
         return assigned
 
     def find_edit(self, page: Page) -> Entry | None:
-        """Return a memory that was corrected or retired here, and whose imported text the page still has."""
+        """Return a corrected or retired memory whose original text is still on the page, if any."""
         for entry in self._list_edits(page):
             if not self.units[page].keys().isdisjoint(self._find_keys(entry)) or self._is_item(entry, page):
                 return entry
         return None
 
     def find_merged_edit(self, page: Page) -> Entry | None:
-        """Return such a memory that even the form by paragraph would bring back, as part of a larger unit."""
+        """Return an edited memory that would reappear inside a larger unit, even when splitting by paragraph."""
         edits = self._list_edits(page)
         if not edits or any(FORM in entry.metadata for entry in self.entries[page]):
             return None
@@ -178,12 +179,12 @@ class _EarlierPages:
         return [entry for entry in self.entries[page] if entry.retired or is_reworded(entry)]
 
     def _find_keys(self, entry: Entry) -> Sequence[str]:
-        """Return a memory's own key, and the keys of the units that have its imported text in another form."""
+        """Return a memory's key, and the keys of any reformatted versions of its imported text."""
         found = self._restatements.find(self._stored.recover_text(entry))
         return [str(entry.key), *(found.keys if found else ())]
 
     def _is_item(self, entry: Entry, page: Page) -> bool:
-        """Tell whether a memory is one of a page's paragraphs or list items, as release 0.5.0 stored them."""
+        """Return whether a memory is one of a page's paragraphs or list items, as release 0.5.0 stored them."""
         if page not in self._item_keys:
             self._item_keys[page] = {item.key for item in read_markdown(page.lines, page.source)}
         return entry.key in self._item_keys[page]

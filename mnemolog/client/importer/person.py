@@ -1,4 +1,4 @@
-"""A user's export of mnemolog, as an item of an import."""
+"""An import item that wraps a user's mnemolog export."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mnemolog.domain.copies.export_format import PersonExport
 
 @dataclass(frozen=True, slots=True)
 class ExportedPerson:
-    """An export, and the `user` who gets it."""
+    """An export, and the `user` to import it for."""
 
     user: str
     export: PersonExport

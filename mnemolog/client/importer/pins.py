@@ -1,4 +1,4 @@
-"""Find the new wording of a pinned rule, by the words that it shares with the old one."""
+"""Find the new wording of a pinned rule by comparing their words."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import NamedTuple
 from mnemolog.client.importer.units.unit import ONE_ROW, PART_NAME
 
 _WORD = re.compile(r"[\u3040-\u30ff\u4e00-\u9fff]|[^\W\u3040-\u30ff\u4e00-\u9fff]+")
-"""A word, or one character of Chinese or Japanese, which have no spaces."""
+"""Matches a word, or a single Chinese or Japanese character, since those scripts have no spaces."""
 _LEAST_SHARE = 0.6
-"""How much of a rule's or a line's words a new rule must have to count as its rewording."""
+"""The fraction of a rule's or line's words that a new rule must share to count as a rewording."""
 
 
 class Rule(NamedTuple):
-    """A shared memory: its key, the digest of its file's path, its words, and those of them below its headings."""
+    """A shared memory's key, file path hash and words. `body_words` excludes the words of its headings."""
 
     key: str
     origin: str
@@ -35,9 +35,9 @@ def parse_rule(key: str, origin: str, text: str) -> Rule:
 
 
 def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> list[str]:
-    """Return the keys of the new rules that take over a pin.
+    """Return the keys of the new rules that inherit a pin.
 
-    A section that grows or shrinks is divided anew, so each of the pinned lines is also followed within its section.
+    A section is split again when its size changes, so each pinned line is also tracked within its section.
     """
     best = find_successor(pinned, old_rules, new_rules)
     successors = [best] if best else []
@@ -47,7 +47,7 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
     section = [rule for rule in new_rules if rule.origin == pinned.origin and _share_section(rule, pinned)]
     for line in pinned.lines:
         words = _find_words(line)
-        # Of equally good rules the first wins, so a line that a successor has pins no further rule.
+        # Ties go to the first rule, so a line that is already in a successor does not pin another rule.
         closest = max([*successors, *section], key=partial(_rate_line, line, words), default=None)
         if closest and closest not in successors and len(words & closest.words) >= max(_LEAST_SHARE * len(words), 1):
             successors.append(closest)
@@ -55,20 +55,20 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
 
 
 def _share_section(rule: Rule, other: Rule) -> bool:
-    """Tell whether `rule` is under the headings of `other`, or deeper. A table's row never is."""
+    """Return whether `rule` is at or below the headings of `other`. Table rows never are."""
     is_row = any(ONE_ROW in line for line in rule.lines)
     return not is_row and f"{rule.headings} / ".startswith(f"{other.headings} / ")
 
 
 def _rate_line(line: str, words: frozenset[str], rule: Rule) -> tuple[bool, int]:
-    """Rank a rule as the new home of a line: by having the very line, and then by the shared words."""
+    """Score a rule as a line's new location: first by containing the exact line, and then by shared words."""
     return line in rule.lines, len(words & rule.words)
 
 
 def find_successor(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> Rule | None:
-    """Return the new rule that has most of a pinned rule's words, at least 60%, and preferably on the same page.
+    """Return the new rule that shares the most words (at least 60%) with a pinned rule, preferring the same page.
 
-    A rule does not count if it rewords another of the `old_rules`, such as the next row of a table.
+    Rules that reword a different one of the `old_rules`, such as the next row of a table, are ignored.
     """
 
     def rank(rule: Rule) -> tuple[bool, int, int]:

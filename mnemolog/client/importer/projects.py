@@ -1,7 +1,7 @@
-"""Find the project of a coding agent's transcript or memory file, so that no other project is given it.
+"""Find the project of a coding agent's transcript or memory file, so that it does not leak into other projects.
 
-A transcript names its working folder. Claude Code's memory files do not, but lie in `projects/NAME/memory`, where
-the name is the project's path with a dash for each character that is no letter or digit.
+Transcripts record their working folder. Claude Code's memory files do not, but are stored in `projects/NAME/memory`,
+where NAME is the project path with non-alphanumeric characters replaced by dashes.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from mnemolog.settings.projects import find_switched_off, find_work_tree, name_a
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")
 """`-home-ann-shop` for `/home/ann/shop`, or `C--shop` on Windows."""
 _MEMORY_FOLDER = "memory"
-_FIRST_LINES = 50  # how far a transcript is searched for its working folder
+_FIRST_LINES = 50  # how many lines to search for the working folder
 
 
 def find_transcript_project(rows: Iterable[Fields]) -> Project | None:
-    """Return the project in which a transcript has begun, if it says so."""
+    """Return the project where a transcript started, if it is recorded."""
     folder = _find_working_folder(rows)
     return _describe_project(folder) if folder else None
 
@@ -45,13 +45,13 @@ class ClaudeFolders:
                 self._transcripts[folder].append(file)
 
     def is_working_file(self, file: ExportFile) -> bool:
-        """Tell whether a file is one that Claude Code keeps for its own use, such as a tool's output."""
+        """Return whether a file is internal to Claude Code, such as a tool's output."""
         if file.named or file.path.suffix == ".jsonl" or (folder := _find_claude_folder(file)) is None:
             return False
         return file.path.suffix.lower() not in MARKDOWN or not _locate(file).is_relative_to(folder / _MEMORY_FOLDER)
 
     def find_project(self, file: ExportFile) -> Project | None:
-        """Return the project of a memory file, if it is one of Claude Code."""
+        """Return the project of a Claude Code memory file, or None for other files."""
         if (folder := _find_claude_folder(file)) is None:
             return None
         if folder not in self._projects:
@@ -59,10 +59,10 @@ class ClaudeFolders:
         return self._projects[folder]
 
     def _identify(self, folder: Path) -> Project:
-        """Return the project of one of Claude Code's folders. Its name is ambiguous, since a dash may be any sign.
+        """Identify the project of a Claude Code folder. The name is ambiguous, as a dash can replace any symbol.
 
-        The first of these counts: a transcript's working folder that gives this name, the only folder on disk that
-        gives it, any transcript's working folder, and a guess from the name itself.
+        In order, we try a transcript's working folder that matches the name, a unique match on disk, any transcript's
+        working folder, and finally a guess from the name.
         """
         transcripts = self._transcripts[folder] or map(describe_file, filter(Path.is_file, folder.glob("*.jsonl")))
         working_folders = list(dict.fromkeys(filter(None, map(_read_working_folder, transcripts))))
@@ -79,7 +79,7 @@ def _describe_project(folder: str) -> Project:
     with suppress(OSError, ValueError):
         if Path(folder).is_absolute():
             path = Path(folder)
-            # A deleted work tree no longer shows its repository, unless it lay within it.
+            # A deleted work tree's repository cannot be found, unless the work tree was inside it.
             is_gone = not find_work_tree(path).exists()
             return Project(name_project(path), is_off=find_switched_off(path) is not None, is_guessed=is_gone)
     # A path from another operating system must not be resolved against the working directory.
@@ -87,7 +87,7 @@ def _describe_project(folder: str) -> Project:
 
 
 def _find_working_folder(rows: Iterable[Fields]) -> str:
-    """Return the first `cwd` in a transcript's lines, or "". Codex has it under `payload`."""
+    """Return the first `cwd` in a transcript, or "". Codex stores it under `payload`."""
     return next(filter(None, (find_name(as_dict(row.get("payload")) or row, "cwd") for row in rows)), "")
 
 
@@ -101,13 +101,13 @@ def _read_working_folder(transcript: ExportFile) -> str:
 
 
 def _locate(file: ExportFile) -> Path:
-    return Path(os.path.abspath(file.label))  # noqa: PTH100 -- a link in the folder still belongs to it
+    return Path(os.path.abspath(file.label))  # noqa: PTH100 -- don't resolve symlinks
 
 
 def _find_claude_folder(file: ExportFile) -> Path | None:
     """Return the Claude Code project folder that contains a file.
 
-    A copy may be anywhere, and is recognized by its memory folder.
+    A copied folder can be anywhere, so it is recognized by its memory subfolder.
     """
     path = _locate(file)
     for child, folder in zip((path, *path.parents), path.parents, strict=False):
@@ -117,7 +117,7 @@ def _find_claude_folder(file: ExportFile) -> Path | None:
 
 
 def _flatten(path: str) -> str:
-    """Return the name of Claude Code's folder for a project's path."""
+    """Convert a project path to Claude Code's folder name."""
     return re.sub("[^A-Za-z0-9]", "-", path)
 
 

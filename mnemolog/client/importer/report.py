@@ -1,4 +1,4 @@
-"""What an import has found, added and left out."""
+"""A report of what an import found, added and skipped."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ _QUOTED_CHARACTERS = 200
 
 @dataclass(slots=True)
 class ImportReport:
-    """What an export has, and how much of it is new.
+    """The contents of an export, and how much of it is new.
 
-    `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
-    items got the time of the import. `expired` memories and `private` conversations are left out, as the export asks.
-    `retired` memories are no longer in it. `failed` counts the `problems`; lists end after `MAX_LISTED` entries, but
-    `notices` name every shared memory that was kept or had a pin.
-    Spaces, sessions and events are those of DataRobot's API, in a user's export of mnemolog.
-    `projects` are the agents that the transcripts and memories of coding agents go to. `owners` are the users whose
-    items the export has, each with their agents. `unread_documents` counts the files of other formats by suffix.
-    `drafts` are the shared pages that their site would not publish. `shared_columns` are the columns that reach
-    prompts, by the file of each shared table.
+    - `skipped` items had no visible text, and `undated` items were given the time of the import.
+    - `kept` memories differ from the export because they were changed here. `retired` memories are no longer in the
+      export.
+    - `expired` memories and `private` conversations are omitted, as the export requests.
+    - `failed` counts the `problems`. Lists stop at `MAX_LISTED` entries, but `notices` covers every shared memory that
+      was kept or pinned.
+    - Spaces, sessions and events are DataRobot API objects from a user's mnemolog export.
+    - `projects` lists the agents that receive coding agents' transcripts and memories.
+    - `owners` maps the export's users to their agents.
+    - `unread_documents` counts unsupported files by suffix.
+    - `drafts` lists the shared pages that their site would not publish.
+    - `shared_columns` lists the columns that reach prompts, for each shared table.
     """
 
     conversations: int = 0
@@ -56,7 +59,7 @@ class ImportReport:
     shared_columns: dict[str, list[str]] = field(default_factory=dict, compare=False)
 
     def add_skipped(self, item: Skipped) -> None:
-        """Count something that is no message or memory."""
+        """Count an item that is not a message or memory."""
         if item.cause == "document":
             suffix = PurePath(item.file).suffix.lower()
             self.unread_documents[suffix] = self.unread_documents.get(suffix, 0) + 1
@@ -78,16 +81,16 @@ class ImportReport:
             self.problems.append(detail)
 
     def add_kept(self, notice: str) -> None:
-        """Count and name a shared memory that stays although the export differs."""
+        """Report a shared memory that is kept even though the export differs."""
         self.kept += 1
         self.notices.append(notice)
 
     def add_shared_columns(self, file: str, columns: list[str]) -> None:
-        """Name columns of a table that are in the texts of shared memories."""
+        """Record which columns of a table are included in shared memories."""
         self.shared_columns[file] = list(dict.fromkeys([*self.shared_columns.get(file, []), *columns]))
 
     def add_earlier_forms(self, files: list[str], benefit: str) -> None:
-        """Say that files keep the form in which an earlier release has stored them, and how to get the new one."""
+        """Report files that keep an earlier release's format, and explain how to upgrade them."""
         if not files:
             return
         names = ", ".join(files[:_LISTED_FILES])
@@ -98,7 +101,7 @@ class ImportReport:
         )
 
     def add_new_forms(self, count: int, sources: str = "files") -> None:
-        """Say that memories of an earlier release are replaced, although their `sources` have not changed."""
+        """Report that memories from an earlier release were replaced, although their `sources` are unchanged."""
         if count:
             memories = format_count(count, "shared memory")
             self.notices.append(
@@ -107,12 +110,12 @@ class ImportReport:
             )
 
     def add_moved_pin(self, old_text: str, new_text: str) -> None:
-        """Name a pin that follows its rule."""
+        """Report a pin that moved to its rule's new wording."""
         old, new = quote_change(old_text, new_text)
         self.notices.append(f"the pinned {old} is retired; its pin moves to {new}")
 
     def add_project(self, project: Project) -> None:
-        """Name a project that gets transcripts or memories."""
+        """Record a project that receives transcripts or memories."""
         if project.agent in self.projects or len(self.projects) == MAX_LISTED:
             return
         self.projects.append(project.agent)
@@ -124,12 +127,12 @@ class ImportReport:
 
 
 def quote(text: str) -> str:
-    """Return the beginning of a memory's text, for a notice."""
+    """Quote the start of a memory's text for a notice."""
     return repr(text if len(text) <= _QUOTED_CHARACTERS else f"{text[:_QUOTED_CHARACTERS]}…")
 
 
 def quote_change(old: str, new: str) -> tuple[str, str]:
-    """Quote two wordings so that their first difference shows, also if it comes late."""
+    """Quote two texts so that their first difference is visible, even if it is far from the start."""
     same = commonprefix([old, new])  # noqa: RUF071 -- texts, not paths
     if len(same) <= _QUOTED_CHARACTERS * 3 // 4:
         return quote(old), quote(new)

@@ -1,9 +1,9 @@
-"""Find the units that say what a stored memory says, in another form: other emphasis, a renamed file, a newer reader.
+"""Match stored memories to units that differ only in form, such as emphasis, file name or reader version.
 
-What somebody has decided about the memory, by a pin, a correction or its retirement, also holds for its new forms.
+A memory's pin, correction or retirement carries over to its new forms.
 
-A *unit* is a part of a page that becomes one memory, and its *key* is the hash of its text. A page's *origin* is the
-digest of its path. A memory without the metadata `FORM` was stored by a release up to 0.6.0.
+A *unit* is the part of a page that becomes one memory, and its *key* is the hash of its text. A page's *origin* is a
+hash of its path. Memories without the `FORM` metadata were stored by release 0.6.0 or earlier.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from mnemolog.client.models import Entry
 from mnemolog.domain.text.page_subjects import name_subject
 
 _WORD = re.compile(r"[^\W_]+")
-_WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")  # a word, or any sign but Markdown's for emphasis and code
+_WORD_OR_SIGN = re.compile(r"[^\W_]+|[^\s_*`]")  # a word, or any symbol except Markdown's emphasis and code markers
 _TAG = re.compile(r"</?[A-Za-z][^<>]*+>")
 _ADDED = re.compile(
     r"^[ \t>\[]*+\d++[.)] |(?<=\])\([^()\s]*+\)|\((?:https?:|mailto:|incomplete: part )[^()]*+\)|^…\w*+", re.MULTILINE
 )
-"""What a reader may add to the words of a page: a step's number, a link's address, and the name of a part."""
+"""Matches text that a reader may add to a page: step numbers, link addresses and part labels."""
 
 
 class Restatement(NamedTuple):
-    """The `keys` of a memory's new forms, of which mere markup has none. If it `is_merged`, they also say more."""
+    """The `keys` of a memory's new forms (none for pure markup). `is_merged` means that they include other text."""
 
     keys: Sequence[str]
     is_merged: bool = False
 
 
 class Restatements:
-    """Compares stored memories with the units of an import, which are given by page and key."""
+    """Compares stored memories with an import's units, which are grouped by page and key."""
 
     def __init__(self, units: Mapping[Page, Mapping[str, Unit]], stored: Iterable[Entry]) -> None:
         self._units = units
@@ -46,7 +46,7 @@ class Restatements:
         self._page_words: dict[Page, str] = {}
         self._hidden_words: dict[Page, str] = {}
 
-        # `_old_words` has, by origin, the words of the memories that were stored before `FORM` was recorded.
+        # `_old_words` contains the words of memories stored before `FORM` existed, by origin.
         self._stored_keys = set()
         self._old_words: defaultdict[object, set[str]] = defaultdict(set)
         for entry in stored:
@@ -55,7 +55,7 @@ class Restatements:
             if FORM not in entry.metadata:
                 self._old_words[entry.metadata.get(ORIGIN)].update(_WORD.findall(entry.text))
 
-        # The units' keys by three versions of their text: in full, without the file's name, and without labels.
+        # Index the units by three versions of their text: in full, without the file name, and without labels.
         self._by_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_unnamed_text: defaultdict[str, list[str]] = defaultdict(list)
         self._by_former_text: defaultdict[str, list[str]] = defaultdict(list)
@@ -67,7 +67,7 @@ class Restatements:
             self._by_former_text[remove_layout(unit.text_without_labels)].append(key)
 
     def find(self, entry: Entry) -> Restatement | None:
-        """Return the new forms of a memory, or None if its content has changed or gone."""
+        """Return a memory's new forms, or None if its content has changed or been removed."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if keys := self._by_text.get(remove_layout(entry.text)):
             return Restatement(keys)
@@ -85,7 +85,7 @@ class Restatements:
         return Restatement(keys) if keys else None
 
     def select_hidden(self, entry: Entry, lost_text: str) -> str:
-        """Return the lost words that only a restated memory's comments had. The rest was markup or a file's name."""
+        """Return the lost words that came from comments. Any others were just markup or a file name."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if page is None:
             return ""
@@ -100,7 +100,7 @@ class Restatements:
         return _WORD.sub(lambda word: "" if word[0] in shown_words else word[0], "\n".join(hidden_lines))
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
-        """Return the new forms of a memory in which an earlier reader has left markup, if its page still has it."""
+        """Find the new forms of a memory that contains markup from an earlier reader, if it is still on its page."""
         section = entry.metadata.get("section")
         body = remove_headings(entry.text, section)
         lines = [str(section or ""), *body.replace(ONE_ROW, "\n").split("\n")]
@@ -130,7 +130,7 @@ class Restatements:
 
 
 class Line(NamedTuple):
-    """A line of a unit's body, with the digest of its file's path and its innermost heading."""
+    """A line of a unit's body, with its file path hash and innermost heading."""
 
     origin: str
     section: str
@@ -138,7 +138,7 @@ class Line(NamedTuple):
 
 
 def list_lines(text: str, metadata: Mapping[str, object]) -> list[Line]:
-    """Return the lines of a unit that have words."""
+    """Return the lines of a unit that contain words."""
     origin, section = metadata.get(ORIGIN), metadata.get("section")
     body = PART_NAME.sub("", remove_headings(text, section))
     return [Line(str(origin), str(section), line) for line in body.splitlines() if _WORD.search(line)]
@@ -150,7 +150,7 @@ def remove_headings(text: str, section: object) -> str:
 
 
 def _find_parts(words: Sequence[str], units: Mapping[str, Unit]) -> Restatement | None:
-    """Return the units into which a memory with these words was divided. Those with the most headings win."""
+    """Return the units that a memory was split into, preferring those with the most headings."""
     keys_by_depth = defaultdict(list)
     for key, unit in units.items():
         unit_words = _WORD.findall(unit.body)
@@ -160,7 +160,7 @@ def _find_parts(words: Sequence[str], units: Mapping[str, Unit]) -> Restatement 
 
 
 def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: set[str]) -> Restatement | None:
-    """Return the unit that has absorbed a memory, or None if the rule has gained words that were never stored."""
+    """Return the unit that a memory was merged into, or None if the unit has words that were never stored."""
     overlaps = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
     best = max(overlaps, key=lambda key: overlaps[key], default=None)
     if best is None or overlaps[best] <= len(set(words)) / 2:
@@ -172,7 +172,7 @@ def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: 
 
 
 def remove_layout(text: str) -> str:
-    """Return a text without emphasis and layout. Signs stay, because `< 5` is another rule than `> 5`."""
+    """Remove emphasis and layout from a text. Symbols are kept, because `< 5` and `> 5` are different rules."""
     return " ".join(_WORD_OR_SIGN.findall(PART_NAME.sub("", text)))
 
 

@@ -1,4 +1,4 @@
-"""Collect the pages of a shared handbook, which can be stored only when all of them are read."""
+"""Collect the pages of a shared handbook, which can only be stored once all have been read."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from mnemolog.domain.sharing import SHARED
 
 
 class SharedPages:
-    """The pages of an import, each with the items that have reached the writer."""
+    """An import's pages, each with the items that reached the writer."""
 
     def __init__(self) -> None:
         self._items: dict[Page, list[ExportedMemory]] = {}
 
     def add(self, page: Page, item: ExportedMemory | Skipped) -> None:
-        """Collect a page, with one of its paragraphs or list items, or with the sign that it has none."""
+        """Collect a page, along with one of its items or a marker that it is empty."""
         items = self._items.setdefault(page, [])
         if isinstance(item, ExportedMemory):
             items.append(item)
 
     def take_altered(self, damaged_origins: Collection[str]) -> list[ExportedMemory]:
-        """Remove the pages whose items a program has changed or filtered, and return those items.
+        """Remove the pages whose items were changed or filtered by the caller, and return those items.
 
-        Reading such a page again would share what the program has left out.
+        Parsing such a page again would share content that the caller removed.
         """
         altered: list[ExportedMemory] = []
         for page, items in list(self._items.items()):
@@ -40,8 +40,9 @@ class SharedPages:
         return altered
 
     def write(self, target: Target, agent: str, damaged_origins: Collection[str], *, new_form: bool) -> None:
-        """Make an agent's shared memories equal to the pages."""
+        """Sync an agent's shared memories with the pages."""
         if self._items:
-            from mnemolog.client.importer.handbook_writer import write_handbook  # No other import pays for the parser.
+            # Import lazily, because loading the parser is slow.
+            from mnemolog.client.importer.handbook_writer import write_handbook
 
             write_handbook(target, agent, self._items, damaged_origins, new_form=new_form)

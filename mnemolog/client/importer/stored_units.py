@@ -1,4 +1,4 @@
-"""The shared memories that earlier imports have made of pages, and the metadata by which they are recognized."""
+"""Load the shared memories that earlier imports created from pages, and define their metadata keys."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from mnemolog.client.models import Entry
 from mnemolog.domain.sharing import SHARED
 
 FOLDERS = "folders"
-"""Metadata of a unit: its page's `folders`, joined by spaces. Release 0.5.0 did not store it."""
+"""The metadata key for a page's `folders`, joined by spaces. Release 0.5.0 did not store it."""
 FOLDER_LABEL = "folder_label"
-"""Metadata of a unit: the folder with which it begins. A page keeps it if it is later imported alone."""
+"""The metadata key for a unit's folder prefix. A page keeps its prefix if it is later imported alone."""
 FORM = "form"
-"""Metadata of a unit: how its page was divided. Releases up to 0.6.0 did not store it."""
-# The values of `FORM`: as release 0.7.0 divided a page, and as a new page is divided now.
+"""The metadata key for how a page was split. Releases up to 0.6.0 did not store it."""
+# The values of `FORM`: by paragraph as in release 0.7.0, and by section for new pages.
 BY_PARAGRAPH = 2
 BY_SECTION = 3
 _KEY_PREFIX = "notes/"
@@ -25,9 +25,9 @@ _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", OR
 
 
 class StoredUnits:
-    """An agent's shared memories before an import: the `current` ones, and the `retired` ones.
+    """An agent's `current` and `retired` shared memories before an import.
 
-    `imported` are the current ones that came from pages. `retired_by_hand` were not retired by an import.
+    `imported` lists the current memories that came from pages. `retired_by_hand` lists those not retired by an import.
     """
 
     def __init__(self, target: Target, agent: str) -> None:
@@ -40,7 +40,7 @@ class StoredUnits:
         ]
 
     def recover_text(self, entry: Entry) -> Entry:
-        """Return a memory with the text that it was imported with."""
+        """Return a memory with its originally imported text."""
         if not is_reworded(entry) or self._target.memory is None:
             return entry
         for version in self._target.memory.history(entry.id):
@@ -49,7 +49,7 @@ class StoredUnits:
         return entry
 
     def _recover_origin(self, entry: Entry) -> Entry:
-        """Return a memory with its file, which only its history knows if a tag has replaced its metadata."""
+        """Restore a memory's file metadata from its history, in case tagging has replaced it."""
         if ORIGIN in entry.metadata or not _has_unit_key(entry) or self._target.memory is None:
             return entry
 
@@ -67,17 +67,17 @@ def make_key(text: str) -> str:
 
 
 def is_from_page(entry: Entry) -> bool:
-    """Tell whether a memory was imported from a page."""
+    """Return whether a memory was imported from a page."""
     return ORIGIN in entry.metadata and _has_unit_key(entry)
 
 
 def is_reworded(entry: Entry) -> bool:
-    """Tell whether a memory has another text than it was imported with."""
+    """Return whether a memory's text has changed since it was imported."""
     return make_key(entry.text) != entry.key
 
 
 def list_folders(entry: Entry) -> list[str]:
-    """Return the digests of the folders around a memory's page, innermost first."""
+    """Return the hashes of the folders that enclose a memory's page, innermost first."""
     return str(entry.metadata.get(FOLDERS, "")).split()
 
 

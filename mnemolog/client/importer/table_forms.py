@@ -1,10 +1,10 @@
-"""Choose the form in which the rows of each shared table are stored (see `RowForms`).
+"""Choose the format for each shared table's rows (see `RowForms`).
 
-A table that an earlier release has imported keeps its form, also for its new rows and after it has moved. Its other
-columns were not shared then, and may not be meant for everybody. Only `new_form` shares them.
+A table imported by an earlier release keeps its format, even for new rows and after it moves. Its other columns were
+not shared then and may be private, so they are only shared with `new_form`.
 
-A memory's metadata shows its form: `SUBJECT` means "with_subject", `TABLE` alone means "with_question", and neither
-suggests "personal". `TABLE` has the digest of the path of the row's file.
+A memory's metadata indicates its format: `SUBJECT` means "with_subject", `TABLE` alone means "with_question", and
+neither suggests "personal". `TABLE` is a hash of the row's file path.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ _FormName = Literal["personal", "with_question", "with_subject"]
 
 
 class SharedRow(NamedTuple):
-    """A row as it has reached the writer, and its forms as they were read."""
+    """A row as the writer received it, and its forms as originally read."""
 
     item: ExportedMemory
     forms: RowForms
 
     def get_form(self, name: _FormName) -> RowForm:
-        """Return one of the forms, or only the item if a program has changed or removed what that is made of."""
+        """Return the named form, or just the item if the caller has changed or removed the cells that it needs."""
         item, original = self.item, self.forms.personal.memory
         has_all_cells = all(item.metadata.get(column) == value for column, value in original.metadata.items())
         if item.text != original.text or not has_all_cells:
@@ -45,9 +45,9 @@ class SharedRow(NamedTuple):
 
 
 class ChosenRow(NamedTuple):
-    """A row's `memory`, and the `former` form in which it is stored, or else the same memory.
+    """A row's `memory`, and the `former` form that is currently stored (or the same memory).
 
-    It `is_tracked` with its table, so that a new answer replaces it, unless it keeps the form of release 0.6.0.
+    `is_tracked` means that a new answer in its table replaces it. Rows in the 0.6.0 format are not tracked.
     """
 
     memory: ExportedMemory
@@ -56,7 +56,7 @@ class ChosenRow(NamedTuple):
 
 
 class TableForms:
-    """Recognizes the tables of earlier imports among an agent's shared memories."""
+    """Recognizes previously imported tables among an agent's shared memories."""
 
     def __init__(self, target: Target, agent: str, *, new_form: bool) -> None:
         self._report = target.report
@@ -72,7 +72,7 @@ class TableForms:
         self._tables_with_subjects = {str(entry.metadata.get(TABLE)) for entry in entries if SUBJECT in entry.metadata}
 
     def choose(self, rows: Sequence[SharedRow]) -> Iterator[ChosenRow]:
-        """Yield the rows of one table in its form, and report the columns that are shared."""
+        """Yield a table's rows in the chosen format, and report which columns are shared."""
         form = "with_subject" if self._new_form else self._find_stored_form(rows)
         self._report_columns(rows, form)
         for row in rows:
@@ -86,13 +86,13 @@ class TableForms:
         if table in self._tables:
             return "with_question"
 
-        # The file is new, has moved, or was imported before paths were stored. Only its rows can tell.
+        # The file is new, has moved, or was imported before paths were stored, so check its rows.
         stored_forms = {self._find_row_form(row) for row in rows}
         newest_first: tuple[_FormName, ...] = ("with_subject", "with_question", "personal")
         return next((form for form in newest_first if form in stored_forms), "with_subject")
 
     def _find_row_form(self, row: SharedRow) -> _FormName | None:
-        """Return the form in which a row is stored, if it is."""
+        """Return the form that a row is stored in, or None if it is not stored."""
         entry = self._entries.get(row.get_form("with_subject").memory.key)
         if entry and SUBJECT in entry.metadata:
             return "with_subject"
@@ -104,7 +104,7 @@ class TableForms:
         return "personal" if self._find_earlier_entry(row.item) else None
 
     def _find_earlier_entry(self, memory: ExportedMemory) -> Entry | None:
-        """Return the stored memory that is this form of a row. The mere "Yes." of another table is not."""
+        """Return the stored memory for this form of a row, ignoring identical text such as "Yes." from other tables."""
         entry = self._entries.get(memory.key)
         if entry is None or SUBJECT in entry.metadata:
             return None
@@ -113,7 +113,7 @@ class TableForms:
         if table == memory.table or (table is None and is_changed_here(entry)):  # A tag may have replaced the metadata.
             return entry
 
-        # The key alone may be a coincidence, so the stored row's other columns must fit, too.
+        # A matching key could be a coincidence, so the stored row's other columns must also match.
         stored_columns = entry.metadata.keys() - {TABLE, IMPORTED_VERSION}
         if table is None and stored_columns <= memory.metadata.keys():
             return entry
@@ -134,7 +134,7 @@ class TableForms:
         return edited
 
     def _separate_ids(self, memory: ExportedMemory) -> ExportedMemory:
-        """Give a row a key of its own if a row with another subject has its id, as translations of an FAQ do."""
+        """Give a row a unique key if a row with a different subject has the same id, as in translated FAQs."""
         subject = memory.metadata.get(SUBJECT)
         if subject is None:
             return memory

@@ -1,7 +1,7 @@
-"""Turn the cells of a table's row into the fields of a message or a memory.
+"""Convert a table row's cells to the fields of a message or memory.
 
-A shared row is recalled alone, so its text begins with its *subject*: the short cells before the text, under their
-columns' names. A title or a question needs no name, and may also follow the text.
+Shared rows are recalled individually, so each starts with its *subject*: the short cells before the text, labelled with
+their column names. Title and question cells need no label, and may also come after the text.
 
     Country,Question,Answer,Owner
     Peru,Dogs?,Yes.,Ann             ->  Country: Peru / Dogs?: Yes.
@@ -21,21 +21,21 @@ from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
 _MEMORY_FIELDS = ("memory", "fact", "note")
 _ANSWER_FIELDS = ("answer", "answers")
 TEXT_COLUMNS = (*_MEMORY_FIELDS, *TEXT_FIELDS, *_ANSWER_FIELDS)
-"""A user's memory is known by its text, so this order must stay."""
+"""Don't change this order, because a user's memories are identified by their text."""
 _SHARED_TEXT_COLUMNS = ("memory", "fact", *_ANSWER_FIELDS, *TEXT_FIELDS, "note")
-"""The columns that may have a shared row's text, best first."""
+"""The columns that may contain a shared row's text, in order of preference."""
 _PARSED_COLUMNS = frozenset((*USER_FIELDS, *MORE_USER_FIELDS, *EXPIRY_FIELDS, "agent", "agent_id", "metadata"))
-"""These become a memory's owner, expiry or metadata, and so are no part of a subject."""
+"""These columns become a memory's owner, expiry or metadata, so they are not part of the subject."""
 _BOOKKEEPING_COLUMN = re.compile(
     r"(?:question_|faq_|row_|uu)?id|#|n[or]\.?|row|index|hash|timestamp|ts|unnamed:_0"
     r"|(?:last_|date_)?(?:created?|updated?|edited|modified)(?:_(?:at|on|by|time|date))?"
 )
-"""`id`, `No.` or `last_edited_time`. These change without the subject, which identifies a row in a later import."""
+"""Matches columns such as `id`, `No.` or `last_edited_time`. They can change, so they are not part of the subject."""
 SUBJECT_CHARACTERS = 300
 
 
 class Cell(NamedTuple):
-    """A cell's `value`, with its column's `heading` as it is written ("First Name") and as a `name` (`first_name`)."""
+    """A cell's `value`, with its column's original `heading` ("First Name") and normalized `name` (`first_name`)."""
 
     name: str
     heading: str
@@ -43,7 +43,7 @@ class Cell(NamedTuple):
 
 
 class RowFields(NamedTuple):
-    """A row's `fields`, in which `memory` is the `subject` and the text. It is made of the `cells`."""
+    """A row's `fields`, whose `memory` combines the `subject` and text, and the `cells` that it was built from."""
 
     fields: dict[str, Any]
     cells: Sequence[Cell]
@@ -51,7 +51,7 @@ class RowFields(NamedTuple):
 
 
 class TableRow(dict[str, Any]):
-    """The fields of a row as a user's memory, and all its forms (see `RowForms`).
+    """A row's fields as a user's memory, along with all of its forms (see `RowForms`).
 
     `long_cells` precede the text, but are too long for a subject.
     """
@@ -91,7 +91,7 @@ def find_subjects(row: object) -> frozenset[str]:
 
 
 def _make_personal_fields(cells: Sequence[Cell], *, has_author: bool) -> RowFields | None:
-    """Return a row with its text alone, or None if its only text is an answer, which needs its question.
+    """Return a row with only its text, or None if the text is an answer that needs its question.
 
     A row with an author may be a message between people, so its text is not renamed to `memory`.
     """
@@ -106,7 +106,7 @@ def _find_cell(cells: Sequence[Cell], preferred_names: Sequence[str]) -> Cell | 
 
 
 def _may_be_subject(cell: Cell) -> bool:
-    if not cell.name:  # pandas and R write the numbers of the rows under an empty heading.
+    if not cell.name:  # pandas and R write row numbers under an empty heading.
         return not cell.value.isdigit()
     return not (cell.name in LABEL_COLUMNS or cell.name in _PARSED_COLUMNS or _BOOKKEEPING_COLUMN.fullmatch(cell.name))
 
@@ -126,10 +126,10 @@ def _name_cell(cell: Cell) -> str:
 
 
 def parse_row(cells: Sequence[Cell]) -> dict[str, Any]:
-    """Return the filled cells by the names of their columns."""
+    """Return the non-empty cells by column name."""
     row: dict[str, Any] = {cell.name: cell.value for cell in cells if cell.name and cell.value}
     if "memory" in row and row.get("id", "").isdigit():
-        del row["id"]  # every table has a row 1, so the text identifies the memory
+        del row["id"]  # row numbers are not unique across tables, so use the text
     if "date" in row and "time" in row:
         row["time"] = f"{row.pop('date')} {row['time']}"
     for name in row.keys() & {"metadata", "categories", "tags"}:

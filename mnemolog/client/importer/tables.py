@@ -1,4 +1,4 @@
-"""Parse CSV as spreadsheets save it: with any common separator, and with title lines above the header."""
+"""Parse CSV files saved by spreadsheets, with any common separator and optional title lines above the header."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
 from mnemolog.domain.text.text_files import check_line
 from mnemolog.domain.values.errors import Malformed
 
-_SAMPLE_LINES = 500  # how many are read to tell whether the column `author` has roles
+_SAMPLE_LINES = 500  # how many lines to read to decide whether `author` contains roles
 _LEAST_ROLE_SHARE = 1 / 3
-"""In a chat, at least the assistant is named by its role. Among the authors of articles, a Claude is rare."""
-_TITLE_LINES = 20  # The header must be within so many lines.
+"""In a chat, at least the assistant is named by its role, whereas few articles have an author called Claude."""
+_TITLE_LINES = 20  # The header must be within this many lines.
 _MAX_CELL_CHARACTERS = 16 << 20
 
 
 class _Header(NamedTuple):
-    """The number of the header's `line`, and its columns: their `headings` as written, and their `names`."""
+    """The header's `line` number, and its columns' original `headings` and normalized `names`."""
 
     line: int
     separator: str
@@ -34,7 +34,7 @@ class _Header(NamedTuple):
 
 
 class _Lines:
-    """Feeds `csv.reader`, and keeps the lines of the current `row`. `number` is that of the last line taken."""
+    """Feeds `csv.reader`, and keeps the lines of the current `row`. `number` is the last line number read."""
 
     def __init__(self, lines: Iterable[str], number: int) -> None:
         self._lines = iter(lines)
@@ -59,7 +59,7 @@ class _Lines:
 
 
 def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
-    """Yield the rows: messages if there is a column of roles, else memories. Raises Malformed."""
+    """Yield the rows as messages if there is a role column, and otherwise as memories. Raises Malformed."""
     csv.field_size_limit(max(csv.field_size_limit(), _MAX_CELL_CHARACTERS))
     head = list(islice(lines, _TITLE_LINES))
     header = _find_header(head)
@@ -68,7 +68,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     role_columns = set(header.names).intersection(ROLE_FIELDS) if has_text else set()
     is_chat = bool(role_columns)
     if role_columns == {"author"}:
-        # An author may be a chat's role or an article's writer, so look at the values.
+        # The author column may hold chat roles or people's names, so check its values.
         head += islice(lines, _SAMPLE_LINES)
         is_chat = _has_roles(_read_cells(head[header.line :], header))
 
@@ -82,7 +82,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
 
 
 def _has_roles(records: Iterable[Record | Problem]) -> bool:
-    """Tell whether the authors of a table are roles, such as `user` and `assistant`."""
+    """Return whether the authors of a table are roles, such as `user` and `assistant`."""
     rows = [parse_row(record.value) for record in records if isinstance(record, Record)]
     roles = [find_role(row) for row in rows if row]
     if "user" in roles and "assistant" in roles:
@@ -91,7 +91,7 @@ def _has_roles(records: Iterable[Record | Problem]) -> bool:
 
 
 def _read_cells(lines: Iterable[str], header: _Header) -> Iterator[Record | Problem]:
-    """Yield each row below the header as a list with a cell for each column."""
+    """Yield each row below the header as a list with one cell per column."""
     feed = _Lines(lines, header.line)
     rows = csv.reader(feed, delimiter=header.separator, skipinitialspace=True, strict=True)
     while True:
@@ -135,9 +135,10 @@ def _make_cells(values: list[str], header: _Header) -> list[Cell]:
 
 
 def _are_swallowed_rows(lines: list[str], header: _Header) -> bool:
-    """Tell whether the lines after an unclosed quotation mark are rows, rather than the rest of a cell.
+    """Return whether the lines after an unclosed quotation mark are rows, rather than the rest of a cell.
 
-    Only a table of questions or titles qualifies. In one that names people, a user's text could pass for another's row.
+    This only applies to tables of questions or titles. In a table with users, one user's text could forge another's
+    row.
     """
     names = set(header.names)
     if names.isdisjoint(LABEL_COLUMNS) or not names.isdisjoint((*ROLE_FIELDS, *USER_FIELDS, *MORE_USER_FIELDS)):
@@ -148,19 +149,19 @@ def _are_swallowed_rows(lines: list[str], header: _Header) -> bool:
         continues_cell = quote and before_quote.rpartition(header.separator)[2].strip()
         if continues_cell or len(_split_line(line, header)) != len(header.names):
             return False
-    # Only the last line may open a cell again, so that no line is read more than twice.
+    # Only the last line may open another cell, so that no line is read more than twice.
     return not any('"' in line.replace('""', "") for line in lines[:-1])
 
 
 def _split_line(line: str, header: _Header) -> list[str]:
-    """Return the values in one line, whatever is wrong with its quotation marks."""
+    """Split one line into values, tolerating unbalanced quotes."""
     with suppress(csv.Error):  # A cell is too long.
         return next(csv.reader([line], delimiter=header.separator, skipinitialspace=True))
     return []
 
 
 def _guess_subjects(lines: list[str], header: _Header) -> frozenset[str]:
-    """Return the subjects that lines with wrong quotation marks may have."""
+    """Return the possible subjects of lines with unbalanced quotes."""
     subjects: set[str] = set()
     for line in lines:
         pieces = line.split(header.separator)
@@ -174,7 +175,7 @@ def _find_row_subjects(values: list[str], header: _Header) -> frozenset[str]:
 
 
 def _find_header(lines: list[str]) -> _Header:
-    """Return the first line that names a column for the text. Raises Malformed if there is none."""
+    """Find the first line that contains a text column. Raises Malformed if there is none."""
     candidates = []
     for number, line in enumerate(lines, 1):
         for separator in ",;\t|":
@@ -188,5 +189,5 @@ def _find_header(lines: list[str]) -> _Header:
         message = f"the CSV needs a header with a column for the text: one of {', '.join(TEXT_COLUMNS)}"
         raise Malformed(message)
 
-    # A title above the table may be a single word such as "Note", so a line with several columns is preferred.
+    # Prefer a line with several columns, because a title above the table may be a single word such as "Note".
     return next((header for header in candidates if sum(map(bool, header.names)) > 1), candidates[0])

@@ -18,11 +18,11 @@ _YEAR_FIRST = re.compile(
 )
 """`2026/5/4`, `2026. 5. 4.`, `2026年5月4日` or `2026년 5월 4일`."""
 _OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
-"""Text to strip: dateutil reverses the sign of GMT+2, as POSIX does, and cannot parse a zone's long name."""
+"""Text to strip, because dateutil reverses the sign of GMT+2 and cannot parse long zone names."""
 _ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
-"""Hours from UTC. A name that neither this table nor dateutil knows is an error, unless it comes with an offset."""
+"""UTC offsets in hours. A zone that is unknown to this table and dateutil is an error, unless it has an offset."""
 _SHEET_DAYS = range(20_000, 80_000)
-"""A spreadsheet stores a date as the days since `_SHEET_EPOCH`. These are the years 1954 to 2119."""
+"""Spreadsheets store dates as days since `_SHEET_EPOCH`. This range covers 1954 to 2119."""
 _SHEET_EPOCH = datetime(1899, 12, 30, tzinfo=UTC)
 _LATEST_SECOND = 1e11
 _MONTHS = 12
@@ -30,13 +30,13 @@ _EMPTY = {"", "0", "null", "none", "nan", "nat", "n/a", "-"}
 
 
 def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
-    """Return a time in ISO-8601 and UTC; None for an empty value. Raises Malformed.
+    """Convert a time to ISO 8601 in UTC, or return None for an empty value. Raises Malformed.
 
     A time without a zone is taken as UTC.
     """
     try:
         match value:
-            # The wrappers of MongoDB's and Firestore's exports.
+            # Unwrap the formats used in MongoDB and Firestore exports.
             case {"$date": inner} | {"$numberLong": inner} | {"seconds": inner} | {"_seconds": inner}:
                 return parse_time(inner, day_first=day_first)
             case int() | float() if value > 1:
@@ -56,7 +56,7 @@ def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
 def _parse_number(number: float) -> datetime:
     if int(number) in _SHEET_DAYS:
         return _SHEET_EPOCH + timedelta(seconds=round(number * 86_400))
-    # A timestamp does not name its unit. As seconds, a number above the limit would be later than the year 5000.
+    # Guess the unit. In seconds, a number above the limit would be after the year 5000.
     for _ in ("milli", "micro", "nano"):
         if number > _LATEST_SECOND:
             number /= 1_000
@@ -64,7 +64,7 @@ def _parse_number(number: float) -> datetime:
 
 
 def _parse_text(text: str, *, day_first: bool | None) -> datetime:
-    # Digits such as 2026, 20260504 or 20260504083000 are a date, and not a timestamp.
+    # Digits such as 2026, 20260504 or 20260504083000 are a date rather than a Unix timestamp.
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"(19|20)\d\d(\d{4}(\d{6})?)?", text):
         return _parse_number(float(text.replace(",", ".")))
     if not text.isdigit():
@@ -82,7 +82,7 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 
 
 def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
-    """Return the text for dateutil, and whether its day precedes its month. After a leading year, it never does."""
+    """Return the text to pass to dateutil, and whether the day comes before the month."""
     leading, trailing = _YEAR_FIRST.search(text), _DAY_AND_MONTH.search(text)
     if leading and not (trailing and trailing.start() < leading.start()):
         day = date(*map(int, leading.group("year", "month", "day")))  # dateutil would swap a month above 12.
@@ -91,7 +91,7 @@ def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
 
 
 def _is_day_first(date_match: re.Match[str], *, given: bool | None) -> bool:
-    """Tell whether a date begins with its day. Raises Malformed for one such as 05/04/2026, unless that is `given`.
+    """Return whether a date starts with the day. Raises Malformed for 05/04/2026 unless the order is `given`.
 
     A date with dots is never ambiguous: 4.5.2026 is in May.
     """

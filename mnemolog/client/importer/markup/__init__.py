@@ -1,4 +1,4 @@
-"""Read what site generators and note apps add to Markdown, so that a page is imported as its reader sees it.
+"""Parse the Markdown extensions of site generators and note apps, so that pages are imported as readers see them.
 
 `comments` removes hidden text, `containers` turns tabs and admonitions into labels, and `blocks` parses the result.
 """

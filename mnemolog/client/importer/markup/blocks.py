@@ -1,7 +1,7 @@
-"""Parse a page into the blocks that its reader sees, each with the labels of the containers around it.
+"""Parse a page into its visible blocks, each with the labels of its enclosing containers.
 
-A *container* is a tab, an admonition or the like, and its *label* is the title that it shows. `containers.py` first
-replaces their tags with *label lines*, which a rule here turns into tokens of markdown-it.
+A *container* is an element such as a tab or admonition, and its *label* is its title. `containers.py` first replaces
+container tags with *label lines*, which a rule in this module turns into markdown-it tokens.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from mnemolog.client.importer.markup.html_parts import remove_decorations, remov
 from mnemolog.client.importer.markup.scanning import unwrap_mdx_blocks
 
 _CONTAINER = re.compile(r'^ {0,3}(?:<(?:[A-Z][a-z]|details|div|aside|section)|\{\{[<%]|\{% ?tab|=== ")', re.MULTILINE)
-"""A sign that a page indents to show nesting, and not code."""
+"""Indicates that a page uses indentation for nesting rather than for code."""
 _CALLOUT = re.compile(r"\A\[!([\w-]++)[^\]\n]*+\][+-]? *+(.*)\n?")
-"""`[!warning] Title`, with which a quote begins in Obsidian and on GitHub."""
+"""Matches `[!warning] Title`, which starts a callout in Obsidian and on GitHub."""
 _TIGHT_HEADING = re.compile(r"(#{1,6})([^\W\d_].*[^.\n])")
 """`##Salary`, which older renderers show as a heading."""
 _REFERENCE = re.compile(r"\[([^\[\]]+)\](?![(\[])")
@@ -54,15 +54,15 @@ class Block(NamedTuple):
 
     @property
     def may_be_code(self) -> bool:
-        """Whether the block is directly in a shortcode that may have code."""
+        """Whether the block is directly inside a shortcode that may contain code."""
         return bool(self.containers) and self.containers[-1].may_be_code
 
 
 def _parse_label_line(state: StateBlock, line: int, _end: int, silent: bool) -> bool:  # noqa: FBT001 -- markdown-it's call
     """A markdown-it block rule that turns a label line (see `containers`) into a `labels` token.
 
-    With `silent`, the parser only asks whether the rule matches. `bMarks` and `eMarks` have each line's start and end,
-    and `tShift` its indentation.
+    With `silent`, the parser only checks whether the rule matches. `bMarks` and `eMarks` give each line's start and
+    end, and `tShift` gives its indentation.
     """
     if not _is_label_line(state, line):
         return False
@@ -88,10 +88,10 @@ def _is_label_line(state: StateBlock, line: int) -> bool:
 
 
 def _make_parser() -> MarkdownIt:
-    """Return a parser of blocks only, so that inline Markdown stays as it was written."""
+    """Return a parser that only handles blocks, so that inline Markdown is left unchanged."""
     parser = MarkdownIt("commonmark", {"maxNesting": 100}).enable("table").disable("inline").use(admon_plugin)
     parser.use(deflist_plugin)
-    # The blocks that these two rules can end without a blank line.
+    # The blocks that these two rules can interrupt without a blank line.
     interrupted = ["paragraph", "reference", "blockquote"]
     parser.block.ruler.before("table", "labels", _parse_label_line, {"alt": interrupted})
     parser.block.ruler.at("html_block", _parse_html, {"alt": interrupted})
@@ -100,17 +100,17 @@ def _make_parser() -> MarkdownIt:
 
 _PARSER = _make_parser()
 _NESTING_PARSER = _make_parser().disable("code")
-"""For pages whose indentation shows nesting: it does not read indented lines as code."""
+"""A parser for pages that use indentation for nesting, which does not treat indented lines as code."""
 
 
 def remove_comments(text: str, *, is_mdx: bool = False) -> VisibleText:
-    """Return a page without the comments outside its code."""
+    """Remove a page's comments, except inside code."""
     text = unwrap_mdx_blocks(text)
     return VisibleText(text, _find_code_lines(text, is_mdx=is_mdx))
 
 
 def parse_blocks(text: str, *, is_mdx: bool = False, by_paragraph: bool = False) -> list[Block]:
-    """Return the blocks of a page without comments. A link gets the address that is defined for it elsewhere."""
+    """Parse a page whose comments have been removed. Reference links are resolved to their addresses."""
     parser = _NESTING_PARSER if is_mdx or _CONTAINER.search(text) else _PARSER
     environment: dict[str, Any] = {"references": {}}
     page = label_containers(text, _find_code_lines(text, is_mdx=is_mdx), is_mdx=is_mdx, by_paragraph=by_paragraph)
@@ -147,7 +147,7 @@ def _simplify_html(tokens: Iterable[Token]) -> None:
 
 
 def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
-    """Return the numbers of the lines of indented code, from 0; none on a page that indents to show nesting."""
+    """Return the zero-based line numbers of indented code, unless the page uses indentation for nesting."""
     if is_mdx or _CONTAINER.search(text) or not ("    " in text or "\t" in text):
         return set()
     spans = [token.map for token in _PARSER.parse(text) if token.type == "code_block" and token.map]
@@ -155,9 +155,9 @@ def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
 
 
 def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[Container, ...]) -> Iterator[Block]:
-    """Yield the blocks within containers. The label of an empty container is a paragraph."""
+    """Yield the blocks inside containers. An empty container's label becomes a paragraph."""
     labels, containers = outer_labels, outer
-    unused_label = ""  # the label of a container that has just opened, until a block follows in it
+    unused_label = ""  # the label of a newly opened container, until its first block
     for node in nodes:
         if node.type != "labels":
             unused_label = ""
@@ -203,7 +203,7 @@ def _open_admonition(block: Block) -> list[Block]:
 
 
 def _label_blocks(children: list[Node], container: Container, parent: Block) -> list[Block]:
-    """Return the blocks in a container. A label that is too long, or labels nothing, becomes a paragraph."""
+    """Return the blocks in a container. The label becomes a paragraph if it is too long or the container is empty."""
     label = container.label
     if len(label) > LABEL_CHARACTERS or not any(map(render, children)):
         return list(_flatten([make_paragraph(label), *children], parent.labels, parent.containers))
@@ -216,13 +216,13 @@ def _name_callout(callout: re.Match[str]) -> str:
 
 
 def make_paragraph(text: str) -> Node:
-    """Return a paragraph with a text, which is not parsed."""
+    """Return a paragraph node that contains this text without parsing it."""
     opening, inline, closing = _PARSER.parse("text")
     return Node([opening, inline.copy(content=text), closing]).children[0]
 
 
 def _recognize_heading(block: Node) -> Node:
-    """Return a paragraph as a heading if it lacks only the space. `#help` is a channel, and `#1` a number."""
+    """Convert a paragraph such as `##Salary` to a heading. `#help` and `#1` are not headings."""
     heading = _TIGHT_HEADING.fullmatch(render(block)) if block.type == "paragraph" else None
     if heading is None or (heading[1] == "#" and heading[2][0].islower()) or len(heading[2]) > _HEADING_CHARACTERS:
         return block
@@ -230,7 +230,7 @@ def _recognize_heading(block: Node) -> Node:
 
 
 def find_first_step(block: Node) -> int | None:
-    """Return the number with which a numbered list begins, or None for another block."""
+    """Return a numbered list's first number, or None for other blocks."""
     return int(block.attrs.get("start", 1)) if block.type == "ordered_list" else None
 
 
@@ -261,11 +261,11 @@ def _render_rows(table: Node) -> list[str]:
 
 
 def render(node: Node) -> str:
-    """Return a block's text. A prompt has no line breaks, so an inner list stands in brackets."""
+    """Return a block's text. Nested lists are put in brackets, because prompts have no line breaks."""
     match node.type:
         case "inline" | "code_block":
             text = _CALLOUT.sub(lambda callout: f"{_name_callout(callout)}:\n", node.content).strip()
-        case "fence":  # An empty one is the stray end of a fence.
+        case "fence":  # An empty fence is a stray closing marker.
             code = node.content.strip("\n")
             text = f"{node.markup}{node.info}\n{code}\n{node.markup}" if code else ""
         case "html_block":
@@ -281,5 +281,5 @@ def render(node: Node) -> str:
             text = f"{render(node.children[0])}:"
         case _:
             text = "\n".join(filter(None, map(render, node.children)))
-    # A label line that is indented too far continues a paragraph.
+    # An over-indented label line is parsed as part of the previous paragraph.
     return _LINE_NUMBER.sub("", text).replace(LABEL_SIGN, " ")

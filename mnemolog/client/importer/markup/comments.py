@@ -1,4 +1,4 @@
-"""Remove what no reader sees: hidden elements, and the comments of HTML, MDX, Obsidian, Liquid, Hugo and Jinja."""
+"""Remove invisible content: hidden elements, and HTML, MDX, Obsidian, Liquid, Hugo and Jinja comments."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _HIDDEN_ELEMENT = (
     r"<(?!(?:img|input|br|hr|link|meta|source|embed|col)\b)(?P<tag>[a-z][a-z\d]*+)(?=\s)"
     # Other attributes. A quoted value is skipped whole, so that `title="a hidden fee"` does not count.
     r"""(?>(?:[^<>"']|"[^<>"]*+"|'[^<>']*+'){0,300}?\s"""
-    # The attribute or the style that hides it, and the rest of a tag that does not close itself.
+    # The attribute or style that hides the element, and the rest of the tag unless it is self-closing.
     r"""(?:hidden(?=[\s>]|=["'{]?(?:hidden|true)|=""|='')"""
     r"""|style=["'{][^<>=?]{0,300}?(?<![\w-])(?:display: ?["']?none|visibility: ?["']?hidden)))[^<>]*+(?<!/)>"""
 )
@@ -31,26 +31,29 @@ _DELIMITERS = {
     "script": (r"^ *+<(?:script|style)[ >]", r"</(?:script|style)>"),
     "element": (_HIDDEN_ELEMENT, r"<(/?)([a-z][a-z\d]*+)[^<>]*+(?<!/)>"),
 }
-"""The opening and closing pattern of each kind. For "element", the second matches any tag, so that nesting counts."""
+"""The opening and closing patterns for each kind.
+
+The closing pattern for "element" matches any tag, to track nesting.
+"""
 _OPENING = re.compile("|".join(f"(?P<{kind}>{pair[0]})" for kind, pair in _DELIMITERS.items()), re.MULTILINE)
 _CLOSINGS = {kind: re.compile(pair[1]) for kind, pair in _DELIMITERS.items()}
 _GAP = "\0"
-"""Stands in a removed comment's place, until `_close_gaps` has tidied the spaces around it."""
+"""A placeholder for a removed comment, until `_close_gaps` tidies the surrounding spaces."""
 _GAPS = re.compile(r"(?<! ) *+\0[\0 ]*+")
 _LITERAL_PERCENTS = (re.compile(r"(?<=\d)%%(?!\w)"), re.compile(r"(?<!\S)%%\w"))
-"""As in `50%% to 60%%` of a format string, and `%%time or %%bash` of a notebook."""
+"""Matches literal percent signs, as in the format string `50%% to 60%%` or the notebook command `%%time`."""
 
 
 class VisibleText:
-    """A page's `text` without its `comments`. It `is_cut` if a comment is never closed, and hides the rest."""
+    """A page's `text` without its `comments`. `is_cut` is true if an unclosed comment hides the rest of the page."""
 
     def __init__(self, page: str, code_lines: Collection[int] = ()) -> None:
         self.comments: list[str] = []
         self.is_cut = False
-        self._unclosed: set[str] = set()  # the kinds for which the rest of the page has no closing delimiter
+        self._unclosed: set[str] = set()  # kinds with no closing delimiter in the rest of the page
 
         lines = rewrite_prose(page.replace(_GAP, ""), _OPENING, self._remove, code_lines).split("\n")
-        # An empty line in a comment's place would divide its paragraph or table.
+        # Drop lines that held only a comment, because a blank line would split a paragraph or table.
         self.text = "\n".join(_close_gaps(line) for line in lines if _GAP not in line or line.strip(f"{_GAP} \t>"))
 
     def _remove(self, opening: re.Match[str]) -> Edit | None:
@@ -89,7 +92,7 @@ def _find_closing(opening: re.Match[str], kind: str) -> re.Match[str] | None:
 
 
 def _close_gaps(line: str) -> str:
-    """Replace each run of gaps and spaces with one space, or with nothing if it has no space. Keep the indentation."""
+    """Collapse each run of gaps and spaces to one space, or remove it if it has no spaces. Indentation is kept."""
     if _GAP not in line:
         return line
     indent = line[: len(line) - len(line.lstrip())]

@@ -1,8 +1,8 @@
-"""Replace the tags of tabs, admonitions and other containers with their labels, and remove the code of MDX.
+"""Replace the tags of tabs, admonitions and other containers with their labels, and remove MDX code.
 
-Where a container opens or closes, a *label line* lists the labels that hold from there on, each after a `LABEL_SIGN`.
-It begins with its own number, by which the parser looks up the containers that are open there.
-All syntaxes share one stack, because pages nest them in each other, and across Markdown's blocks.
+Wherever a container opens or closes, a *label line* lists the labels that now apply, each preceded by `LABEL_SIGN`. The
+line starts with its own number, which the parser uses to look up the open containers. All syntaxes share one stack,
+because pages nest them inside each other and across Markdown blocks.
 
 For example, if `<Tab label="UK">` is a page's first tag, it becomes the line `LABEL_SIGN + "0" + NUMBER_SIGN + "UK"`.
 """
@@ -18,12 +18,12 @@ from mnemolog.client.importer.markup import tags
 from mnemolog.client.importer.markup.numbering import number_title
 from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 
-# Control characters. They are removed from a page first, so that no page can forge a label line.
+# These control characters are first removed from the page, so that it cannot forge a label line.
 LABEL_SIGN = "\x02"
 NUMBER_SIGN = "\x03"
 LABEL_CHARACTERS = 300
 _MAX_DEPTH = 20  # Beyond this nesting, the outermost containers are forgotten.
-_MAX_FAILURES = 20  # After so many tags or expressions without an end, no further end is searched for.
+_MAX_FAILURES = 20  # Stop searching for ends after this many unclosed tags or expressions.
 _MARGIN_CHARACTERS = 80  # how far `_find_margin` looks back
 _MARKUP = re.compile(
     r"""
@@ -49,26 +49,26 @@ _CLOSED_NAME = re.compile(r"(?:[<%] ?/ ?|\{%-? *+end)([\w.-]++(?:/[\w-]++)?)")
 _TEMPLATE = re.compile(r"(/ ?|end)?([\w./-]*+)(.*)", re.DOTALL)
 """The inside of a template tag. The groups are the closing prefix, if any, the name, and the arguments."""
 _DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
-"""What follows the colons: `note Title`, `note[Title]`, `{note} Title` or `{.callout-note title="Title"}`."""
+"""Matches the text after the colons: `note Title`, `note[Title]`, `{note} Title` or `{.callout-note title="Title"}`."""
 _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
-"""What may precede a block on its line: indentation, quote signs, and a list marker."""
+"""Matches what can precede a block on its line: indentation, quote markers and a list marker."""
 _SPACES = re.compile(r"[ \t]*+")
 _SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")  # what follows `<summary>`, with its end tag
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
 """An MDX expression that is only a string, such as `{"text"}`."""
 _STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
-"""`Step` of Mintlify, `step` of GitBook, `Steps.Item` or `TutorialStep`."""
+"""Matches step tags: Mintlify's `Step`, GitBook's `step`, `Steps.Item` or `TutorialStep`."""
 _STEP_GROUP = re.compile(r"(?:steps|stepper)$", re.IGNORECASE)
 _STEP_NUMBER = re.compile(r"""\b(?:stepNumber|number|step)=["'{]?(\d{1,3})\b""")
-"""`stepNumber={4}`, with which a step sets its own number."""
+"""Matches an explicit step number, such as `stepNumber={4}`."""
 
 
 @dataclass(slots=True, eq=False)
 class Container:
-    """A tab, an admonition, a step or the like. `margin` is the indentation of its tag, or None within a sentence.
+    """A tab, admonition, step or similar element. `margin` is its tag's indentation, or None for inline tags.
 
-    A group of tabs may have their labels, by each tab's value or in the order of the tabs. A group that `has_steps`
-    counts them in `last_step`. Hugo's `{{< name >}}` does not say whether it has Markdown, so it `may_be_code`.
+    A tab group may define its tabs' labels, either by value or in order. A group with `has_steps` counts them in
+    `last_step`. `may_be_code` is set for Hugo's `{{< name >}}`, which does not say whether it contains Markdown.
     """
 
     name: str
@@ -92,9 +92,10 @@ class LabelledPage(NamedTuple):
 def label_containers(
     text: str, code_lines: Collection[int] = (), *, is_mdx: bool = False, by_paragraph: bool = False
 ) -> LabelledPage:
-    """Return a page with label lines in the place of its containers' tags.
+    """Replace a page's container tags with label lines.
 
-    `by_paragraph` keeps the texts of release 0.7.0: steps have no numbers, and a description may be part of a label.
+    `by_paragraph` reproduces the output of release 0.7.0, where steps are unnumbered and a label may include a
+    description.
     """
     text = text.replace(LABEL_SIGN, "").replace(NUMBER_SIGN, "")
     rewriter = _Rewriter(text, is_mdx=is_mdx, by_paragraph=by_paragraph)
@@ -118,7 +119,7 @@ class _Rewriter:
         self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}
-        """The margin at each position right after a block's tag, so that a second tag there begins a block, too."""
+        """The margin directly after each block-level tag, so that a second tag there also starts a block."""
         self._failures = 0
 
     def edit(self, match: re.Match[str]) -> Edit | None:
@@ -145,7 +146,7 @@ class _Rewriter:
         return ("\n", end) if end else None
 
     def _read_expression(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Replace a string with its text, and remove a block of code. Within a sentence, code shows the gap."""
+        """Replace a string expression with its text, and remove code blocks. Inline code is kept, to show the gap."""
         if not self._is_mdx:
             return None
         if string := _STRING.match(self._text, match.start()):
@@ -172,7 +173,8 @@ class _Rewriter:
             text = title.rstrip(": ")
             is_prose = text and not text.startswith(".") and '="' not in text
             return f"{kind.capitalize()}: {text}" if is_prose else "", directive.end()
-        if match[0] in {"::", "///"} and match[0] not in self._bare_lines:  # It has no content, as `::video[Tour]`.
+        # A directive without content, such as `::video[Tour]`.
+        if match[0] in {"::", "///"} and match[0] not in self._bare_lines:
             return None
 
         container = Container(sign, _find_directive_label(kind, title), margin)
@@ -189,7 +191,7 @@ class _Rewriter:
         return self._open(details, summary.end())
 
     def _read_element(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Read an opening, closing or self-closing tag of HTML or JSX, such as `<Tab label="UK">`."""
+        """Read an opening, closing or self-closing HTML or JSX tag, such as `<Tab label="UK">`."""
         name = match[0].lstrip("</")
         end = self._find_script_end(match.end(), ">")
         if end is None:
@@ -206,7 +208,7 @@ class _Rewriter:
         return self._open_tag(name, source, margin, end)
 
     def _read_template(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Read a tag of Liquid, Hugo or Markdoc. Within a sentence it stays, as it may stand for words."""
+        """Read a Liquid, Hugo or Markdoc tag. Inline tags are kept, because they may stand for words."""
         closes, name, source = _TEMPLATE.findall(match[0].strip("{}<>%- \n"))[0]
         if closes:
             return self._close(name, match.end(), inline=match[0])
@@ -223,7 +225,7 @@ class _Rewriter:
         return None
 
     def _read_empty_tag(self, name: str, source: str) -> str:
-        """Return the text that a tag without content shows, such as `<Card title="Leave" />`."""
+        """Return the visible text of a self-closing tag, such as `<Card title="Leave" />`."""
         container = Container(name, tags.find_text(dict(tags.list_attributes(source))))
         self._number_step(container, name, source)
         return container.label
@@ -232,7 +234,7 @@ class _Rewriter:
         """Open a template tag's container. A condition, such as `{% if enterprise %}`, is its own label."""
         is_condition = name in {"if", "ifversion", "unless"}
         if margin is None or (is_condition and not self._ends_line(match.end())):
-            # The tag stays in its sentence, but is tracked so that its end tag closes no outer container.
+            # Keep the inline tag, but track it so that its end tag does not close an outer container.
             self._open(Container(name, "", None), match.end())
             return None
         if is_condition:
@@ -249,7 +251,7 @@ class _Rewriter:
         if name.lower().endswith(("tabs", "tabpane")):
             return self._open(_make_tab_group(name, source, margin), end)
 
-        # In JSX, a string without a name is part of some code.
+        # In JSX, an unnamed string is part of an expression.
         attributes = {key: text for key, text in tags.list_attributes(source) if key or "{" not in source}
         label = tags.find_label(name, attributes)
         if self._stack:
@@ -260,12 +262,12 @@ class _Rewriter:
         self._number_step(container, name, source)
         is_before_words = not self._ends_line(end) and not self._text.startswith("<", end)
         if is_before_words and not container.label and not name.islower():
-            container.margin = None  # It only begins a sentence, as a link or a key does.
+            container.margin = None  # An inline element, such as a link, that happens to start a sentence.
 
         return self._open(container, end, tags.find_text(attributes, label))
 
     def _number_step(self, container: Container, name: str, source: str) -> None:
-        """Put the number that a site would show for a step before its label. Other containers keep their labels."""
+        """Prefix a step's label with the number that the site would show. Other containers are unchanged."""
         container.has_steps = bool(_STEP_GROUP.search(name))
         if self._by_paragraph or not _STEP.search(name):
             return
@@ -278,7 +280,7 @@ class _Rewriter:
         container.label = number_title(group.last_step, container.label)
 
     def _open(self, container: Container, end: int, description: str = "") -> Edit:
-        """Open a container. Its content begins with its `description`, and with its label if that is too long."""
+        """Open a container. Its `description`, and its label if that is too long, become the start of its content."""
         self._stack = [*self._stack[-_MAX_DEPTH:], container]
         text = f"{description} " if description else ""
         if container.margin is None:
@@ -293,7 +295,7 @@ class _Rewriter:
         return line + text, end
 
     def _close(self, name: str, end: int, inline: str = "") -> Edit | None:
-        """Close the innermost container of this name, and those within it. `inline` replaces a tag in a sentence."""
+        """Close the innermost container with this name, and any inside it. Inline tags are replaced with `inline`."""
         depths = [depth for depth, container in enumerate(self._stack) if container.name == name]
         if not depths:
             return None
@@ -318,14 +320,14 @@ class _Rewriter:
         return line if self._ends_line(end) else f"{line}\n{margin}", end
 
     def _find_margin(self, position: int) -> str | None:
-        """Return the indentation of the block that begins at a position, or None within a sentence."""
+        """Return the indentation of the block that starts at a position, or None if the position is mid-sentence."""
         before = self._text[max(position - _MARGIN_CHARACTERS, 0) : position].rpartition("\n")[2]
         if _MARGIN.fullmatch(before):
             return re.sub(r"[^\t>]", " ", before)
         return self._margins_after_tags.get(position)
 
     def _find_script_end(self, start: int, ending: str) -> int | None:
-        # A failure has read the rest of the page, so their number is limited.
+        # Limit the number of failures, because each one scans the rest of the page.
         end = tags.find_script_end(self._text, start, ending) if self._failures < _MAX_FAILURES else None
         self._failures += end is None
         return end
@@ -345,7 +347,7 @@ def _find_directive_label(kind: str, title: str) -> str:
 
 
 def _make_tab_group(name: str, source: str, margin: str | None) -> Container:
-    """Return a group with the labels of its tabs: `values={[{label: 'UK', value: 'uk'}]}`, or `items={['UK']}`."""
+    """Build a tab group, with labels from `values={[{label: 'UK', value: 'uk'}]}` or `items={['UK']}`."""
     attributes = tags.list_attributes(source)
     values = [text for key, text in attributes if key == "value"]
     labels = [text for key, text in attributes if key == "label"]

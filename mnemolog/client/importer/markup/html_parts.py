@@ -1,4 +1,4 @@
-"""Reduce the HTML that editors such as GitBook write into Markdown to what a reader sees."""
+"""Reduce the HTML that editors such as GitBook put in Markdown to its visible content."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ _PRE = re.compile(r"<pre\b(?P<attributes>[^<>]*+)>(?P<code>(?:[^<]++|<(?!/?pre\b
 _TAG = re.compile(r"</?[a-z][^<>]*+>")
 _HIDING = re.compile(r"hidden|display")
 _DECORATION = re.compile(r"</?picture>|<source [^<>]*+>|<a [^<>]*+></a>|(?P<image><img [^<>]*+>)|(?P<space>&#x20;)")
-"""The parts of an icon, an anchor without words, or an escaped space."""
+"""Matches parts of icons, empty anchors and escaped spaces."""
 _CELL = re.compile(r"<(?P<start>table|tr)\b|<(?P<cell>t[hd])\b(?P<attributes>[^<>]*+)>(?:[^<]++|<(?!/?t[hdr]\b))*+")
 
 
 def fence_preformatted(text: str) -> str:
-    """Return a page with a fence in the place of each `<pre>` that begins a line."""
+    """Convert each `<pre>` at the start of a line to a code fence."""
     return rewrite_prose(text, _PRE, _fence)
 
 
 def _fence(pre: re.Match[str]) -> Edit | None:
     indent = find_indent(pre)
-    # A fence would show what a comment or an attribute hides.
+    # Skip elements with hidden content, which a fence would make visible.
     hides_text = "<!--" in pre[0] or any(map(_HIDING.search, _TAG.findall(pre[0])))
     if indent is None or hides_text or "```" in pre[0]:
         return None
@@ -32,7 +32,7 @@ def _fence(pre: re.Match[str]) -> Edit | None:
 
 
 def remove_decorations(text: str) -> str:
-    """Return a paragraph or a heading without empty anchors, and with only the description of each icon."""
+    """Remove empty anchors from a paragraph or heading, and replace icons with their descriptions."""
     return rewrite_prose(text, _DECORATION, _replace_decoration)
 
 

@@ -1,4 +1,4 @@
-"""Read and write the numbers of steps, in any language."""
+"""Parse and format step numbers in any language."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ class StepNumber(NamedTuple):
 
 
 def find_step_number(line: str) -> StepNumber | None:
-    """Return the number with which a line begins, or None."""
+    """Return the step number at the start of a line, or None."""
     numbered = _NUMBERED.match(line)
     return StepNumber(numbered["word"].casefold(), int(numbered["number"])) if numbered else None
 
 
 def number_title(number: int, title: str) -> str:
-    """Return a step's title after its number, unless the author has typed that number."""
+    """Prefix a step's title with its number, unless the author already included it."""
     typed = find_step_number(title)
     return title if typed and typed.number == number else f"{number}. {title}".strip()
 
 
 def is_question(line: str) -> bool:
-    """Tell whether a line ends in a question mark."""
+    """Return whether a line ends in a question mark."""
     return line.rstrip("*_ ").endswith(("?", "\uff1f"))

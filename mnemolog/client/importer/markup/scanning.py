@@ -1,4 +1,4 @@
-"""Rewrite a page outside its code. This precedes parsing, because a comment or a tag may span Markdown's blocks."""
+"""Rewrite a page, skipping its code. This runs before parsing, because comments and tags can span Markdown blocks."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import re
 from collections.abc import Callable, Collection
 
 Edit = tuple[str, int]
-"""A replacement, and the end of the text that it replaces."""
+"""The replacement text, and the end position of the text that it replaces."""
 
 _CODE = re.compile(
     r"^[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?(?P<fence>`{3,}+(?=[^`\n]*+$)|~{3,}+)(?P<info>.*)"
     r"|(?P<highlight>\{(?:%|\{<) ?highlight [^{}\n]*+\}\}?$)|(?P<span>`++)|\\[`<{%\\]",
     re.MULTILINE,
 )
-"""The start of a fence, of Jekyll's or Hugo's `highlight` or of a code span, or an escaped character."""
+"""Matches the start of a fence, a Jekyll or Hugo `highlight` block, a code span, or an escaped character."""
 _FENCE_END = re.compile(r"^[ \t>]*+(`{3,}+|~{3,}+)$|\n\n(?=[^\s`~])", re.MULTILINE)
 """A closing fence, or the end of the list or quote in which a fence was left open."""
 _HIGHLIGHT_END = re.compile(r"\{% ?endhighlight ?%\}|\{\{< ?/ ?highlight ?>\}\}|\Z")
 _SPAN_END = re.compile(r"`++|\n[ \t>]*+(?:\n|[-*+|#] |\d{1,9}\. |<!--|```)")
-"""Backticks, or the start of the next block, which no code span reaches."""
+"""Matches backticks or the start of the next block, which a code span cannot cross."""
 _SPAN_CHARACTERS = 1_000
 _MAX_INDENT = 80
 
@@ -26,12 +26,12 @@ _MAX_INDENT = 80
 def rewrite_prose(
     text: str, pattern: re.Pattern[str], edit: Callable[[re.Match[str]], Edit | None], code_lines: Collection[int] = ()
 ) -> str:
-    """Apply `edit` to each match outside code. `code_lines` are the numbers of the lines of indented code, from 0."""
+    """Apply `edit` to each match outside code. `code_lines` gives the zero-based line numbers of indented code."""
     pieces = []
     position = line = 0
 
-    # Handle whichever comes first: code, which is passed over whole, or a match. Each search result is reused until the
-    # position has passed it, so that the page is not searched again for every match.
+    # Handle the next code block or match, whichever comes first. Search results are reused until the position passes
+    # them, to avoid rescanning the page for every match.
     code, match = _CODE.search(text), pattern.search(text)
     while first := min(filter(None, (code, match)), key=re.Match.start, default=None):
         line += text.count("\n", position, first.start())
@@ -66,19 +66,19 @@ def unwrap_mdx_blocks(text: str) -> str:
 
 
 def find_indent(match: re.Match[str]) -> str | None:
-    """Return the spaces before a match that begins its line, or else None."""
+    """Return the indentation before a match, or None if the match does not start its line."""
     before = match.string[max(match.start() - _MAX_INDENT, 0) : match.start()].rpartition("\n")[2]
     return None if before.strip() else before
 
 
 def write_fence(code: str, indent: str) -> str:
-    """Return code in a fence that begins after `indent`. In a list's item, the code may have been indented less."""
+    """Wrap code in a fence with the given `indent`. Inside a list item, the code may be indented less."""
     lines = [line.removeprefix(indent) for line in code.rstrip().lstrip("\n").split("\n")]
     return f"\n{indent}".join(["```", *lines, "```"])
 
 
 def _read_code(start: re.Match[str]) -> Edit | None:
-    """Return an edit that passes over the code at a match of `_CODE`; None for an escape or an unpaired backtick.
+    """Return an edit that skips the code at a `_CODE` match, or None for an escape or unpaired backtick.
 
     The code stays unchanged, except that `highlight` tags become a fence.
     """
@@ -100,7 +100,7 @@ def _read_code(start: re.Match[str]) -> Edit | None:
 
 
 def _find_fence_end(start: re.Match[str]) -> tuple[int, int]:
-    """Return the span of the closing fence. One that is indented four spaces further is part of the code."""
+    """Return the span of the closing fence. A fence that is indented four more spaces is part of the code."""
     indent = start.start("fence") - start.start()
     is_nested = indent > 1 and start.string.startswith(("\n  ", "\n>"), start.end())
     for closing in _FENCE_END.finditer(start.string, start.end()):

@@ -1,8 +1,6 @@
-"""Put the code in shortcodes into fences, so that nothing in it is read as Markdown.
+"""Wrap the code inside shortcodes in fences, so that it is not parsed as Markdown.
 
-{{< snippet lang="bash" >}}
-# a comment, and no heading
-{{< /snippet >}}
+For example: {{< snippet lang="bash" >}} # a comment, not a heading {{< /snippet >}}
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from itertools import islice
 from mnemolog.client.importer.markup.scanning import Edit, find_indent, rewrite_prose, write_fence
 
 _TAG = re.compile(r"\{(?:%-?|\{[<%]) *+(?P<closes>/ ?|end)?(?P<name>[\w./-]++)(?P<attributes>[^{}]*+)(?<=[%>])\}\}?")
-"""`{{< code lang="go" >}}` and `{{< /code >}}` of Hugo, or `{% codeblock %}` and `{% endcodeblock %}` of Liquid."""
+"""Matches opening and closing tags such as Hugo's `{{< code lang="go" >}}` or Liquid's `{% codeblock %}`."""
 _LANGUAGE = re.compile(r"""\b(?:(?:code)?lang(?:uage)?|syntax) ?[=:] ?["']?([\w+#-]++)""")
 _HUMAN_LANGUAGE = re.compile(r"(?!sh|js|ts|go|py|rb|rs|kt|md|tf)[a-z]{2}(?:[-_]\w++)?")
 """`de` or `pt-BR`, but not the short name of a programming language."""
@@ -22,7 +20,7 @@ _MAX_INNER_TAGS = 20
 
 
 def fence_code(text: str) -> str:
-    """Return a page with a fence inside each shortcode that has code. The tags stay, as they may have a label."""
+    """Add a fence inside each shortcode that contains code. The tags are kept, because they may have a label."""
     return rewrite_prose(text, _TAG, _fence_content)
 
 
@@ -48,7 +46,7 @@ def _opens_code(tag: re.Match[str]) -> bool:
 
 
 def _find_closing(opening: re.Match[str]) -> re.Match[str] | None:
-    """Return the tag that closes a shortcode, or None if it has no content or has containers, such as tabs."""
+    """Return a shortcode's closing tag, or None if it has no content or contains other containers."""
     for tag in islice(_TAG.finditer(opening.string, opening.end()), _MAX_INNER_TAGS):
         if tag["name"] == opening["name"]:
             return tag if tag["closes"] else None

@@ -1,4 +1,4 @@
-"""Read the tags of components and templates: where their code ends, and which of their attributes a reader sees."""
+"""Parse component and template tags, to find where they end and which attributes are visible."""
 
 from __future__ import annotations
 
@@ -9,24 +9,27 @@ _SCRIPT_TOKEN = re.compile(
     r"""(?<!\\)"(?:\\.|[^"\\\n])*+"|(?<![\w\\])'(?:\\.|[^'\\\n])*+'|(?<!\\)`(?:\\[\s\S]|[^`\\])*+`"""
     r"""|="[^"]*+"|[{}\[\]>]|\n(?=\n\S)|\Z"""
 )
-"""A string of JavaScript or JSX, a bracket, or the end of a block."""
+"""Matches a JavaScript or JSX string, a bracket, or the end of a block."""
 _ATTRIBUTE = re.compile(r"""(?:(?<![\w-])([\w-]++) ?[=:] ?\{?)?(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)""")
 """`label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or a value without a name."""
 _TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")  # a code span, which group 1 keeps, or a tag
-# The attributes that may label a container, best first: a title, or else a name. "" is a value without a name.
+# The attributes that can label a container, in order of preference. "" is an unnamed value.
 _TITLES = ("label", "title", "header", "heading", "summary", "question", "caption", "tabname", "tab")
 _NAMES = ("name", "", "value", "path", "query", "body")
 _TEXTS = (*_TITLES, "subtitle", "description", "text", "content", "answer", "message")
 _ADMONITIONS = frozenset(
     ("note", "tip", "info", "hint", "important", "attention", "caution", "warning", "danger", "error", "deprecated")
 )
-"""The kinds that Docusaurus, Sphinx and GitHub show as the title of an admonition without one."""
+"""The kinds that Docusaurus, Sphinx and GitHub show as the default title of an admonition."""
 _INDEPENDENT = re.compile(
     r"tab|accordion|details|expand|collapse|collapsible|toggle|faq|admonition|callout|alert|notice|aside"
     r"|definition|field|update|^(?:if|ifversion|unless|raw|div|section|columns?|[:/])$",
     re.IGNORECASE,
 )
-"""In the names of containers that are no steps, such as `TabItem` and `ParamField`. Directives are `:` and `/`."""
+"""Matches the names of containers that are not steps, such as `TabItem` and `ParamField`.
+
+Directives are `:` and `/`.
+"""
 
 
 def find_script_end(text: str, start: int, ending: str) -> int | None:
@@ -40,7 +43,7 @@ def find_script_end(text: str, start: int, ending: str) -> int | None:
 
 
 def list_attributes(source: str) -> list[tuple[str, str]]:
-    """Return the quoted values in a tag, each after its name in lower case."""
+    """Return a tag's quoted values as (lowercase name, value) pairs."""
     return [(name.lower(), strip_tags("".join(values))) for name, *values in _ATTRIBUTE.findall(source)]
 
 
@@ -53,20 +56,20 @@ def find_label(name: str, attributes: dict[str, str]) -> str:
 
 
 def is_admonition(name: str) -> bool:
-    """Tell whether a name or a label is only a kind of admonition, such as "Warning"."""
+    """Return whether a name or label is just an admonition type, such as "Warning"."""
     return name.lower() in _ADMONITIONS
 
 
 def is_independent(name: str) -> bool:
-    """Tell whether a container of this name is known to make sense without its siblings."""
+    """Return whether a container of this name is known to make sense without its siblings."""
     return is_admonition(name) or bool(_INDEPENDENT.search(name))
 
 
 def find_text(attributes: dict[str, str], label: str = "") -> str:
-    """Return what a component shows of its attributes besides its `label`, such as a card's description."""
+    """Return a component's visible attributes other than its `label`, such as a card's description."""
     return ": ".join(attributes[key] for key in _TEXTS if attributes.get(key, "") not in {"", label})
 
 
 def strip_tags(text: str) -> str:
-    """Return a text on one line, without the tags outside its code."""
+    """Collapse a text to one line, and remove any tags outside code."""
     return " ".join(html.unescape(_TAG.sub(r"\1", text)).split())

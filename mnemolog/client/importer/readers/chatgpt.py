@@ -1,4 +1,4 @@
-"""ChatGPT's `conversations.json`: each conversation is a tree of all edits, with the model's internal steps.
+"""Read ChatGPT's `conversations.json`. Each conversation is a tree that includes edits and internal steps.
 
 For example:
 
@@ -30,20 +30,20 @@ from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _VISIBLE = (None, "text", "multimodal_text")  # the values of `content_type` that are imported
 _WIDGET = re.compile("( ?)\ue200([^\ue200\ue201]*)\ue201")
-"""A citation, entity or link within an answer. Private-use characters enclose it, and separate its arguments."""
+"""Matches a citation, entity or link in an answer. Private-use characters delimit it and separate its arguments."""
 _LEFTOVER = re.compile(
     " ?【[^【】†]{1,40}†[^【】]*】|[\ue200-\ue206]|:contentReference\\[oaicite:\\d+\\]\\{index=\\d+\\}"
 )
-"""Other citations, such as `【4†source】` and `:contentReference[oaicite:0]{index=0}`, and stray signs of widgets."""
+"""Matches other citations, such as `【4†source】` and `:contentReference[oaicite:0]{index=0}`, and stray delimiters."""
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is such a tree."""
+    """Return whether a record is a ChatGPT conversation."""
     return isinstance(record.get("mapping"), dict)
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the branch that was shown last, unless the user has asked ChatGPT not to remember the conversation."""
+    """Yield the last active branch, unless the user asked ChatGPT not to remember the conversation."""
     if record.get("is_do_not_remember") or record.get("is_temporary_chat"):
         return iter([Skipped(cause="private")])
 
@@ -80,8 +80,8 @@ def _remove_widgets(text: str) -> str:
 
 
 def _render_widget(widget: re.Match[str]) -> str:
-    """Return the words that were shown for a widget: an entity's name, a link's title, nothing for a citation."""
-    # Group 1 is the space before the widget. The added separator gives a widget without arguments an empty one.
+    """Return a widget's visible text: an entity's name, a link's title, or nothing for a citation."""
+    # Group 1 is the space before the widget. The extra separator provides an empty argument if there is none.
     kind, argument, *_ = f"{widget[2]}\ue202".split("\ue202")
     if kind.endswith("entity"):
         # An entity's argument is a JSON list, whose second element is the name.

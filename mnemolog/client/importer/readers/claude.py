@@ -1,6 +1,6 @@
-"""Claude's export: `conversations.json` with all branches of each chat, and `memories.json`.
+"""Read Claude's export: `conversations.json`, which includes all branches of each chat, and `memories.json`.
 
-A team can only export all its members at once. `users.json` lists them.
+Team exports always include all members, who are listed in `users.json`.
 
 For example:
 
@@ -31,12 +31,12 @@ from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 from mnemolog.client.importer.readers.markdown import read_markdown
 
 _PLACEHOLDER = re.compile(r"(?:```\n)?This block is not supported on your current device yet\.(?:\n```)?\n*")
-"""What the export has in place of a block that it cannot show, also within a code fence."""
+"""Matches the export's placeholder for an unsupported block, with or without a code fence."""
 _PARENT = "parent_message_uuid"
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is a chat of Claude, or its memories."""
+    """Return whether a record is a Claude chat or a set of Claude memories."""
     return not record.keys().isdisjoint(("chat_messages", "conversations_memory", "project_memories"))
 
 
@@ -47,7 +47,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 
 def read_addresses(users: Iterable[object]) -> dict[str, str]:
-    """Return the addresses in `users.json` by the ids of their accounts."""
+    """Map the account ids in `users.json` to email addresses."""
     return {find_name(user, "uuid"): find_name(user, "email_address") for user in map(as_dict, users) if "uuid" in user}
 
 

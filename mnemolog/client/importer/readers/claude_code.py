@@ -1,7 +1,7 @@
-"""Claude Code's transcripts in `~/.claude/projects`: a line for each step, linked to the step before it.
+"""Read Claude Code's transcripts in `~/.claude/projects`. Each line is a step, linked to the previous step.
 
-The user types more than prompts: words while Claude works, arguments of commands, answers to questions, and reasons
-for refusing a step. Each has its own form.
+Besides prompts, users type messages while Claude is working, command arguments, answers to questions, and reasons for
+refusing a step. Each has its own format.
 
 For example:
 
@@ -37,28 +37,28 @@ _COMMAND = re.compile(
 """A slash command with arguments: `<command-name>/review</command-name><command-args>the API</command-args>`."""
 _BARE_COMMAND = re.compile(r"/[\w:-]+")  # a slash command without arguments, such as `/clear`
 _REFUSAL = re.compile(r"The user doesn't want to [^\n]*the user said:\s*(.+)", re.DOTALL)
-"""The result of a tool call that the user has refused. The group is the reason that they typed."""
+"""Matches the result of a tool call that the user refused, and captures their reason."""
 _INTERNAL = ("isMeta", "isCompactSummary", "isApiErrorMessage")
 _TITLES = ("customTitle", "aiTitle", "summary")
-"""The fields that may have a session's title, best first."""
+"""The fields that may contain a session's title, in order of preference."""
 _QUEUE = "queue-operation"
 _QUEUE_LENGTH = 20
-"""How many of the latest queued prompts each step is compared with."""
+"""How many recent queued prompts to compare with each step."""
 _REQUEST_COPY = "api-request-blob"
-"""A second copy of a message as the model received it, with system text and the hooks' additions."""
+"""A duplicate of a message as the model received it, including system text and hook output."""
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return "" for each line of a transcript, or else None.
+    """Return "" for a transcript line, or None for any other record.
 
-    All lines share a key, as a title's line need not name its session.
+    All lines share one key, because title lines may not identify their session.
     """
     is_step = "parentUuid" in record or ("type" in record and isinstance(record.get("message"), dict))
     return "" if is_step or record.get("type") in ("summary", "custom-title", "ai-title", _QUEUE) else None
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield what the user typed and read in each session, without what they have rewound."""
+    """Yield the messages that the user typed and saw in each session, excluding rewound ones."""
     sessions: dict[str, list[Fields]] = {}
     for row in rows:
         if row.get("type") == _REQUEST_COPY:
@@ -72,7 +72,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
-    """Yield the messages and asides of a session's steps, without the branches that the user has rewound."""
+    """Yield the messages and asides in a session's steps, excluding rewound branches."""
     parsed = [_parse_step(step, source) for step in steps]
     interjections = _find_interjections(steps)
 
@@ -86,9 +86,9 @@ def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[Exported
 
 
 def _find_replaced_prompts(steps: Sequence[Fields], parsed: Sequence[ExportedMessage | Skipped]) -> set[int]:
-    """Return the indexes of the prompts that a later prompt at the same step has replaced.
+    """Return the indexes of prompts that were replaced by a later prompt with the same parent.
 
-    Parallel tools fork the tree, too, so only a second prompt ends a branch.
+    Parallel tool calls also fork the tree, so only a second prompt ends a branch.
     """
     replaced = set()
     latest_by_parent: dict[str, int] = {}
@@ -106,7 +106,7 @@ def _list_current(steps: Sequence[Fields], replaced_prompts: set[int]) -> Iterat
     rewound_ids: set[str] = set()
     is_rewound = False
     for index, step in enumerate(steps):
-        if step.get("type") != _QUEUE:  # The queue is outside the tree, and shares the fate of the step before it.
+        if step.get("type") != _QUEUE:  # Queue entries are outside the tree, and follow the previous step.
             parent = find_name(step, "parentUuid")
             is_rewound = bool(parent) and (parent in rewound_ids or index in replaced_prompts)
         if is_rewound:
@@ -128,7 +128,7 @@ def _parse_speech(message: Fields, step: Fields, source: Source) -> ExportedMess
 
 
 def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the role and text of each utterance that a step holds outside a plain message."""
+    """Yield the role and text of anything said in a step outside its normal message."""
     attachment = as_dict(step.get("attachment"))
     if any(map(step.get, _INTERNAL)) or attachment.get("isMeta") or as_dict(step.get("message")).get("model"):
         return
@@ -147,7 +147,7 @@ def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
 
 
 def _list_answers(tool_result: Fields) -> Iterator[tuple[str, str]]:
-    """Yield each question that Claude has asked with a tool, and its answer: `{"answers": {"Which port?": "80"}}`."""
+    """Yield each question that Claude asked with a tool, and its answer: `{"answers": {"Which port?": "80"}}`."""
     if "questions" not in tool_result:
         return
     for question, answer in as_dict(tool_result.get("answers")).items():
@@ -157,7 +157,7 @@ def _list_answers(tool_result: Fields) -> Iterator[tuple[str, str]]:
 
 
 def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
-    """Return, by step index, the texts that were typed while Claude worked and that appear in no later step."""
+    """Return the texts typed while Claude was working that appear in no later step, by step index."""
     queued: dict[int, str] = {}
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
     for index, step in enumerate(steps):
@@ -174,14 +174,14 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
 
 
 def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
-    """Return the indexes of the `waiting` prompts that a step with this text takes out of the queue."""
-    if step.get("preventContinuation"):  # A hook has blocked a prompt: the one that it quotes, or else the latest.
+    """Return the indexes of the `waiting` prompts that a step with this text removes from the queue."""
+    if step.get("preventContinuation"):  # A hook blocked the quoted prompt, or else the latest one.
         quoted = [index for index, prompt in waiting.items() if prompt in text]
         return quoted or [max(waiting)]
 
     if step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system"):
-        # The empty strings add a line break at both ends, so that only whole lines match.
-        # The user has taken a prompt back to edit it, or it has become a step, perhaps joined with others.
+        # The user recalled a prompt for editing, or it became a step, possibly merged with others. The empty strings
+        # add line breaks at both ends, so that only whole lines match.
         lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
         return [index for index, prompt in waiting.items() if len(prompt) < len(lines) and f"\n{prompt}\n" in lines]
     return []

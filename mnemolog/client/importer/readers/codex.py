@@ -1,7 +1,7 @@
-"""Codex's transcripts in `~/.codex/sessions`.
+"""Read Codex's transcripts in `~/.codex/sessions`.
 
-Each message appears twice: in an event, as the user saw it, and as model input, mixed with injected text. The reader
-uses the events. Transcripts of early versions have no events.
+Each message appears twice: as an event that the user saw, and as model input mixed with injected text. We use the
+events, except in transcripts from early versions, which have none.
 
 For example:
 
@@ -27,11 +27,11 @@ _EVENT_ROLES = {
 }
 _ROLLBACK = "thread_rolled_back"
 _INJECTED = re.compile(r"\s*(?:<[a-z]+(?:[_ ][a-z]+)+[ >]|</?(?:image|skill)\b|# AGENTS\.md instructions)")
-"""A part of a model's input that Codex has added. Only early transcripts are read from these parts."""
+"""Matches text that Codex injected into the model input. This is only needed for early transcripts."""
 
 
 def begins(record: Fields) -> bool:
-    """Tell whether a record is the first line of a transcript."""
+    """Return whether a record is the first line of a transcript."""
     is_early_header = record.keys() - {"git"} == {"id", "timestamp", "instructions"}
     return is_early_header or (record.get("type") == "session_meta" and "payload" in record)
 
@@ -43,13 +43,13 @@ def find_chat(record: Fields) -> str | None:
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield what the user typed and read, without the turns that they have rolled back."""
+    """Yield the messages that the user typed and saw, excluding turns that were rolled back."""
     header = _find_payload(rows[0])
-    if "subagent" in as_dict(header.get("source")):  # Its prompts are another agent's.
+    if "subagent" in as_dict(header.get("source")):  # Its prompts come from another agent.
         yield Skipped(len(rows), cause="subagent")
         return
 
-    # Model input is read only for a role without events, or each message would be imported twice.
+    # Only read model input for roles without events, to avoid importing each message twice.
     roles_with_events = {_EVENT_ROLES.get(find_name(_find_payload(row), "type")) for row in rows}
     messages: list[ExportedMessage] = []
     for row in rows[1:]:

@@ -1,4 +1,4 @@
-"""Gemini CLI's sessions in `~/.gemini/tmp`: one object with all messages, or a header and a line for each change.
+"""Read Gemini CLI's sessions in `~/.gemini/tmp`: either one JSON object, or a header and one line per change.
 
 For example:
 
@@ -26,7 +26,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 PROMPT_LOG = "logs.json"
-"""A file beside the folder `chats` that duplicates the prompts, with different timestamps."""
+"""A file next to the `chats` folder that duplicates the prompts with different timestamps."""
 _ROLES = {"user": "user", "gemini": "assistant"}
 _FILE_CONTENTS = "\n--- Content from referenced files ---"
 _CONTEXTS = ("<session_context>", "<hook_context>")
@@ -35,7 +35,7 @@ _SUMMARY_RECEIPT = "Got it. Thanks for the additional context!"
 
 
 def begins(record: Fields) -> bool:
-    """Tell whether a record is a session, or its header."""
+    """Return whether a record is a session, or its header."""
     return "sessionId" in record and "projectHash" in record
 
 
@@ -50,7 +50,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     starts = [number for number, row in enumerate(rows) if begins(row)]
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
         header, messages = _replay(rows[start:end])
-        if header.get("kind") == "subagent":  # Its prompts are another agent's.
+        if header.get("kind") == "subagent":  # Its prompts come from another agent.
             yield Skipped(len(messages), cause="subagent")
             continue
         chat = {"id": header["sessionId"], "title": header.get("summary"), "created": header.get("startTime")}
@@ -82,20 +82,20 @@ def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
 
 
 class _Transcript:
-    """The messages that the user saw, by their ids, while Gemini CLI rewrites the history of its model."""
+    """Tracks the messages that the user saw, by id, while Gemini CLI rewrites the model's history."""
 
     def __init__(self) -> None:
         self.messages: dict[str, Fields] = {}
         self._forgotten: set[str] = set()
-        """The ids of messages that the model no longer has, but that stay in the transcript."""
+        """The ids of messages that left the model's history but remain in the transcript."""
 
     def rewind(self, first: str) -> None:
-        """Take back a message and all after it."""
+        """Remove a message and everything after it."""
         while self.messages and self.messages.popitem()[0] != first:
             pass
 
     def set_history(self, history: dict[str, Fields]) -> None:
-        """Record that the model's history now has only these messages."""
+        """Replace the model's history with these messages."""
         for name, message in history.items():
             self.messages.setdefault(name, message)
         self.forget(self.messages.keys() - history.keys())
@@ -112,7 +112,7 @@ class _Transcript:
     def _merge_copies(self, removed: set[str]) -> None:
         """Merge rewritten copies into their originals, which take the copies' ids.
 
-        Gemini CLI often writes the messages that the model keeps again, with new ids and timestamps.
+        Gemini CLI often writes the retained messages again, with new ids and timestamps.
         """
         # A message's content is its (type, text). Only messages after the last removed one can be copies.
         originals = defaultdict(list)
@@ -131,7 +131,7 @@ class _Transcript:
             for message_id, content in reversed(later_messages)
             if originals[content]
         }
-        if 2 * len(copies) > len(later_messages):  # Otherwise somebody has only said the same twice.
+        if 2 * len(copies) > len(later_messages):  # Otherwise the same thing was just said twice.
             copy_ids = set(copies.values())
             self.messages = {
                 copies.get(message_id, message_id): message

@@ -1,4 +1,4 @@
-"""LibreChat's export of a conversation: a list or a tree of messages, whose senders have any names.
+"""Read a LibreChat conversation, which is a list or tree of messages with arbitrary sender names.
 
 For example:
 
@@ -27,12 +27,12 @@ _PARENT = "parentMessageId"
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is such a conversation."""
+    """Return whether a record is a LibreChat conversation."""
     return any("isCreatedByUser" in as_dict(message) for message in _list_roots(record))
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the branch that was written last."""
+    """Yield the most recently written branch."""
     messages = list(_flatten(_list_roots(record)))
     user = next(filter(None, (find_name(message, "user") for message in (record, *messages))), "")
 
@@ -40,7 +40,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     parents = {find_name(message, _PARENT) for message in messages}
     if "" not in nodes and not parents.isdisjoint(nodes):
         leaves = [name for name in reversed(nodes) if name not in parents]
-        # A message without a time was written after the page had loaded the others. "~" sorts after any digit.
+        # Messages without a timestamp are the newest, so use "~", which sorts after any digit.
         leaf_id = max(leaves, key=lambda name: source.find_time(nodes[name]) or "~", default="")
         messages = trace_branch(nodes, leaf_id, _PARENT)
 

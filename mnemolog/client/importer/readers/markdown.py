@@ -1,9 +1,9 @@
-"""A Markdown file, such as `MEMORY.md`: each paragraph and each item of a list is a memory.
+"""Read a Markdown file such as `MEMORY.md`. Each paragraph or list item becomes a memory.
 
-A memory is recalled alone, so its text begins with its headings and with the line that introduces its list.
+Memories are recalled individually, so each starts with its headings and the line that introduces its list.
 
 That line is the *lead*. Under `# Food`, the lead `Avoid:` and the item `- nuts` give "Food / Avoid: nuts". A memory's
-key is a hash of this text, so any change to the format makes the next import replace stored memories.
+key is a hash of this text, so changing the format would make the next import replace stored memories.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 
 _HEADING = re.compile(r"(#{1,6})\s+(.*)")
 _BOLD_LABEL = re.compile(r"\*\*([^*]+)\*\*(:?)$")
-"""`**Work**` or `**Work**:` alone on a line, which counts as the lowest heading."""
+"""Matches `**Work**` or `**Work**:` on its own line, which is treated as the lowest heading level."""
 _UNDERLINE = re.compile(r"(={3,}|-{3,})$")  # makes the line above it a heading
 _BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")  # `- `, `1. ` or `1) `
 _LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")  # indentation, a heading's hashes, and a bullet
 _RULE = re.compile(r"[-*_=]{3,}$")  # a horizontal rule, such as `***`
 _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]*$)|~{{3,}})")
-"""The line that opens fenced code, also as the first line of a list's item."""
+"""Matches an opening code fence, including one at the start of a list item."""
 _CLOSING_HASHES = re.compile(r" #{1,6}$")  # the end of `## Food ##`
-_FIELD = re.compile(r"[\w-]+:")  # `title:`, which tells front matter from a horizontal rule
+_FIELD = re.compile(r"[\w-]+:")  # `title:`, which distinguishes front matter from a horizontal rule
 _BOLD_LEVEL = 7
-"""The heading level of a bold label: below Markdown's six."""
+"""The heading level for bold labels, below Markdown's six levels."""
 _SENTENCE_WORDS = 3  # the fewest words that count as a sentence
 # The escapes are the full-width forms that Chinese and Japanese use.
 _COLONS = (":", "\uff1a")
@@ -43,7 +43,7 @@ _LONGEST_HEADING_CHARACTERS = 1_000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Section:
-    """The headings above some blocks, by level. `name` is the latest heading, and part of a memory's former key."""
+    """The current headings, by level. `name` is the latest heading, which is used in a memory's former key."""
 
     headings: dict[int, str] = field(default_factory=dict)
     name: str = ""
@@ -53,7 +53,7 @@ class _Section:
         return max(self.headings, default=0)
 
     def open(self, level: int, heading: str, name: str) -> _Section:
-        """Return the section that a heading begins after this one."""
+        """Return the section that starts with a new heading."""
         return _Section(
             {outer: text for outer, text in self.headings.items() if outer < level} | {level: heading}, name
         )
@@ -65,7 +65,7 @@ class _Section:
 
 @dataclass(slots=True)
 class _Block:
-    """A paragraph or an item. One that is `attached` has no empty line before it."""
+    """A paragraph or list item. `attached` is true if no blank line precedes it."""
 
     section: _Section
     is_item: bool = False
@@ -77,11 +77,11 @@ class _Block:
         return "\n".join(self.lines).strip()
 
     def is_underlined_by(self, line: str) -> bool:
-        """Tell whether a line of `===` or `---` makes this block a heading."""
+        """Return whether a line of `===` or `---` makes this block a heading."""
         return not self.is_item and len(self.lines) == 1 and bool(_UNDERLINE.match(line))
 
     def find_lead(self, following: _Block) -> str:
-        """Return the words with which this block introduces the next one, if it does."""
+        """Return the text in this block that introduces the next one, or "" if there is none."""
         if self.is_item or following.section is not self.section:
             return ""
 
@@ -94,8 +94,8 @@ class _Block:
         if not lead.endswith(_SENTENCE_ENDS):
             return lead[-_LONGEST_LEAD_CHARACTERS:]
 
-        # A sentence such as "Never give her these." decides what its list means. Without its full stop, the lead
-        # differs from the paragraph, which so stays a memory of its own.
+        # A sentence such as "Never give her these." changes the meaning of its list. Dropping the full stop makes the
+        # lead differ from the paragraph, so the paragraph also remains a separate memory.
         sentence = _SENTENCE_GAP.split(lead)[-1][-_LONGEST_LEAD_CHARACTERS:-1]
         return sentence if len(sentence.split()) >= _SENTENCE_WORDS or not sentence.isascii() else ""
 
@@ -119,8 +119,9 @@ def read_markdown(lines: Iterable[str], name: str, origin: str = "") -> Iterator
 
 
 def read_mdx(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
-    """Yield the memories of a page in MDX. They are the units of a handbook, whose reader knows components."""
-    from mnemolog.client.importer.readers.handbook import parse_page  # No other import pays for the parser.
+    """Yield the memories in an MDX page, using the handbook reader because it understands components."""
+    # Import lazily, because loading the parser is slow.
+    from mnemolog.client.importer.readers.handbook import parse_page
 
     for unit in parse_page(lines, is_mdx=True, by_paragraph=True).units:
         key = f"notes/{hash_text(unit.text)}"
@@ -130,8 +131,9 @@ def read_mdx(lines: Iterable[str], name: str, origin: str = "") -> Iterator[Expo
 
 
 def hide_comments(memories: Iterable[ExportedMemory], lines: Sequence[str]) -> Iterator[ExportedMemory]:
-    """Yield a page's memories without the page's comments, of which one may span several memories."""
-    from mnemolog.client.importer.markup.blocks import remove_comments  # No other import pays for the parser.
+    """Remove a page's comments from its memories. One comment may span several memories."""
+    # Import lazily, because loading the parser is slow.
+    from mnemolog.client.importer.markup.blocks import remove_comments
 
     visible = remove_comments("\n".join(map(str.rstrip, lines)))
     visible_keys = {memory.key for memory in read_markdown(visible.text.split("\n"), "")}
@@ -144,7 +146,7 @@ def hide_comments(memories: Iterable[ExportedMemory], lines: Sequence[str]) -> I
             for hidden in (*visible.comments, *longest_first):
                 text = text.replace(hidden, "")
 
-        # Drop a changed memory if no letter is left after its headings.
+        # Drop a memory if no letters remain after its headings.
         if text == memory.text:
             yield memory
         elif any(map(str.isalpha, text.split(f"{memory.metadata.get('section')}: ", 1)[-1])):
@@ -156,9 +158,9 @@ def _shorten_heading(heading: str) -> str:
 
 
 def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
-    """Yield each block with the words that introduce it.
+    """Yield each block with the lead that introduces it.
 
-    A block that is only such words is not yielded, unless it has a lead of its own, which would be lost with it.
+    A block that is only a lead is skipped, unless it has its own lead, which would otherwise be lost.
     """
     block = next(blocks, None)
     lead = ""
@@ -174,7 +176,7 @@ def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
 
 
 def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
-    """Yield the right-stripped lines after any YAML front matter. If that is never closed, it counts as text."""
+    """Yield the right-stripped lines after any YAML front matter. Unclosed front matter is treated as text."""
     rest = map(str.rstrip, lines)
     head = [next(rest, ""), next(rest, "")]
     if head[0] == "---" and _FIELD.match(head[1]):
@@ -188,7 +190,7 @@ def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _flag_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
-    """Yield each line, and whether it belongs to a fenced block of code. HTML comments become empty lines."""
+    """Yield each line, and whether it is in a fenced code block. HTML comments become empty lines."""
     fence = ""
     comment: list[str] = []
     for line in lines:
@@ -227,7 +229,7 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
             block = next_block
         elif not after_gap:
             block.lines.append(line)
-        elif block.is_item and line[0].isspace():  # What is indented after an empty line still belongs to its item.
+        elif block.is_item and line[0].isspace():  # Indented text after a blank line continues the item.
             block.lines += ["", line]
         else:
             yield block
@@ -237,7 +239,7 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
 
 
 def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | None:
-    """Return the block that a heading, a bold label, a bullet or a rule begins, or None for any other line."""
+    """Start a new block at a heading, bold label, bullet or rule. Return None for other lines."""
     if heading := _HEADING.match(line):
         hashes, name = heading.groups()
         return _Block(section.open(len(hashes), name, name))
@@ -250,7 +252,7 @@ def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | N
 
 
 def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield the blocks that have text, and the headings that are sentences with nothing under them."""
+    """Yield the non-empty blocks, and any headings that are sentences and have no content."""
     empty_section = _Section()
     for section, members in groupby(blocks, key=attrgetter("section")):
         if section.level <= empty_section.level:
@@ -274,7 +276,7 @@ def _recover_sentence(bare: _Section) -> Iterator[_Block]:
 def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
     """Yield a section's blocks, ending a bold label's scope after the single list or paragraph that it introduces.
 
-    After a paragraph, the scope ends only if the label ends in a colon or like a sentence.
+    After a paragraph, the scope only ends if the label ends with a colon or sentence punctuation.
     """
     outer = section.close()
     first = None

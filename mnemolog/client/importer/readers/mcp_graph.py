@@ -1,4 +1,4 @@
-"""The `memory.jsonl` of MCP's reference server: entities with observations, and relations between them.
+"""Read the MCP reference server's `memory.jsonl`, which contains entities, observations and relations.
 
 For example:
 
@@ -23,7 +23,7 @@ from mnemolog.client.importer.items import ExportedMemory, Item
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is an entity, a relation, or a whole graph."""
+    """Return whether a record is an entity, a relation, or a whole graph."""
     return "entityType" in record or "relationType" in record or record.keys() == {"entities", "relations"}
 
 

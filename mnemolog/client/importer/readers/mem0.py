@@ -1,4 +1,4 @@
-"""Memories of Mem0 and of its OpenMemory, and rows of a table that look like them.
+"""Read memories from Mem0 and OpenMemory, and table rows with similar fields.
 
 For example:
 
@@ -35,13 +35,13 @@ from mnemolog.domain.text.page_subjects import SUBJECT
 _TEXT_FIELDS = ("memory", "content", "text")
 _PARSED_FIELDS = {"id", "agent_id", "agent", *_TEXT_FIELDS, *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
-"""Internal fields of Mem0 and OpenMemory, which do not become metadata."""
+"""Internal Mem0 and OpenMemory fields, which are not copied to the metadata."""
 _NEVER = "2199-12-31"
-"""Databases write a far-future date for "never", and mnemolog stores no expiry beyond this date."""
+"""Databases use a far-future date to mean "never", so later expiry dates are ignored."""
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is a memory, OpenMemory's backup, or a table's row that may become a memory."""
+    """Return whether a record is a memory, an OpenMemory backup, or a table row that could be a memory."""
     return _is_memory(record) or isinstance(record.get("memories"), list) or isinstance(record, TableRow)
 
 
@@ -51,7 +51,7 @@ def _is_memory(record: Fields) -> bool:
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the memories that are in use. Categories and further fields become metadata."""
+    """Yield the active memories. Categories and other fields become metadata."""
     if not isinstance(record.get("memories"), list):
         yield _parse_table_row(record, source) if isinstance(record, TableRow) else _parse_memory(record, source)
         return
@@ -64,14 +64,14 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
     for memory in record["memories"]:
         row = dict(as_dict({"memory": memory} if isinstance(memory, str) else memory))
-        if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows have the key of OpenMemory's database
+        if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows use OpenMemory's internal user id
             row["user_id"] = name
         row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
         yield _parse_memory(row, source)
 
 
 def _parse_table_row(row: TableRow, source: Source) -> Item:
-    """Return a row as a user's memory with all its forms, because only the import knows whether it is shared."""
+    """Convert a row to a memory with all its forms, because we don't yet know whether the import is shared."""
     personal = _parse_memory(row if _is_memory(row) else row.with_question.fields, source)
     if not isinstance(personal, ExportedMemory):
         return personal
@@ -86,16 +86,16 @@ def _parse_table_row(row: TableRow, source: Source) -> Item:
     if _is_memory(row):
         return memory
 
-    # Its author may be somebody else, so it is no user's memory.
+    # The author may be someone else, so this is not treated as the user's memory.
     author = find_name(row, "author")[:SPEAKER_CHARACTERS]
     return Skipped(role=author, cause="unknown role" if author else "unknown form", shared_row=memory)
 
 
 def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:
-    """Return a row in its newest shared form, whose text begins with the cells that say what it is about."""
+    """Return a row in the latest shared format, whose text starts with the cells that give its subject."""
     fields, cells, subject = row.with_subject
     memory = _make_memory(fields, source)
-    # In a subject, a `state` or a `score` is not Mem0's bookkeeping.
+    # In a subject, `state` and `score` are ordinary columns rather than Mem0's internal fields.
     metadata = {cell.name: cell.value for cell in cells[:-1] if cell.name} | memory.metadata | {SUBJECT: subject}
 
     key = memory.key
@@ -118,7 +118,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
 
 
 def _make_memory(row: Fields, source: Source) -> ExportedMemory:
-    """Return a row with a text as a memory. Further fields become metadata."""
+    """Convert a row with text to a memory. Other fields become metadata."""
     text = find_name(row, *_TEXT_FIELDS)
     metadata = {
         name: value
@@ -146,7 +146,7 @@ def _find_expiry(fields: Fields, source: Source) -> str | None:
     """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
     for name in EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
-            # Midnight is exact if the export wrote a time of day or a Unix timestamp.
+            # Midnight is meant literally if the export gave a time of day or a Unix timestamp.
             is_date_only = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
             if time >= _NEVER:
                 return None

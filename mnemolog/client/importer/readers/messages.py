@@ -1,4 +1,4 @@
-"""Plain messages with a role and a text: in OpenAI's `messages`, ShareGPT's `conversations`, or one in each row.
+"""Read plain role-and-text messages: OpenAI's `messages`, ShareGPT's `conversations`, or one message per row.
 
 For example:
 
@@ -31,12 +31,12 @@ from mnemolog.client.importer.owner_hints import add_owner_hints, find_owner_hin
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record has a list of messages."""
+    """Return whether a record has a list of messages."""
     return isinstance(record.get("messages"), list) or bool(_find_turns(record))
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the conversation. If its messages name several users, each gets their own part."""
+    """Yield the conversation, split by user if its messages belong to several."""
     turns = [as_dict(turn) for turn in _find_turns(record) or as_list(record.get("messages"))]
 
     messages_by_user: dict[str, list[ExportedMessage | Skipped]] = {}
@@ -50,7 +50,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 
 def _assign_turns(record: Fields, turns: Sequence[Fields]) -> Iterator[str]:
-    """Yield each turn's user. A turn that names nobody belongs to the user who spoke last."""
+    """Yield each turn's user. Turns without one belong to the user who spoke last."""
     record_owner, *owners = _find_owners([record, *turns])
     speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
 
@@ -62,12 +62,12 @@ def _assign_turns(record: Fields, turns: Sequence[Fields]) -> Iterator[str]:
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return the conversation of a single message; empty if it names none."""
+    """Return a single message's conversation id, "" if it has none, or None if it is not a message."""
     return find_name(record, *CHAT_FIELDS, *MORE_CHAT_FIELDS) if find_role(record) else None
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
-    """Yield the conversation of single messages; without a name, it gets that of the file."""
+    """Yield a conversation from individual messages, using the file name if it has no name."""
     name = find_chat(rows[0])
     for item in read({"id": name or source.stem, "title": rows[0].get("title"), "messages": list(rows)}, source):
         yield replace(item, kind="excerpt" if name else "guess") if isinstance(item, Chat) else item
@@ -76,7 +76,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 def _find_owners(records: Sequence[Fields]) -> list[str]:
     """Return each record's owner, using one method for all records.
 
-    An `email` beside an answer may be a colleague's, and is ignored.
+    An `email` on an answer is ignored, because it may belong to a colleague.
     """
     owners = [find_name(record, *USER_FIELDS) for record in records]
     if any(owners):
@@ -87,6 +87,6 @@ def _find_owners(records: Sequence[Fields]) -> list[str]:
 
 
 def _find_turns(record: Fields) -> list[object]:
-    """Return the first list under a common field name that has a message with a known role, or []."""
+    """Return the first list in a common field that contains a message with a known role, or []."""
     lists = (as_list(record.get(name)) for name in ("messages", "conversations", "conversation", "items", "history"))
     return next((turns for turns in lists if any(find_role(as_dict(turn)) for turn in turns)), [])

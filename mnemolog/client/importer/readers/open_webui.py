@@ -1,4 +1,4 @@
-"""Open WebUI's export: each chat is a tree of all edits. An administrator's export has the chats of all accounts.
+"""Read Open WebUI's export. Each chat is a tree of edits, and admin exports include all accounts.
 
 For example:
 
@@ -26,16 +26,16 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 _FOLDED = re.compile(r'<details type="(?:reasoning|tool_calls|code_interpreter)".*?(?:</details>|\Z)', re.DOTALL)
-"""A collapsed block in a message, such as `<details type="reasoning">…</details>`, also if it is cut off."""
+"""Matches a collapsed block such as `<details type="reasoning">…</details>`, even if it is truncated."""
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is such a chat, with or without its envelope."""
+    """Return whether a record is an Open WebUI chat, with or without its envelope."""
     return bool(_find_nodes(_unwrap_chat(record))) or isinstance(as_dict(record.get("chat")).get("messages"), list)
 
 
 def read(record: Fields, source: Source) -> Iterator[Item]:
-    """Yield the branch that was shown last."""
+    """Yield the last active branch."""
     chat = _unwrap_chat(record)
     nodes = _find_nodes(chat)
     leaf_id = find_name(as_dict(chat.get("history")), "currentId")

@@ -1,4 +1,4 @@
-"""mnemolog's own output: a user's export, and the memories that `mnemolog list --json` prints."""
+"""Read mnemolog's own formats: user exports, and the output of `mnemolog list --json`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ENTRY_FIELDS = frozenset({"id", "text", "user", "agent", "key", "metadata", "cr
 
 
 def accepts(record: Fields) -> bool:
-    """Tell whether a record is an export or a listed memory."""
+    """Return whether a record is an export or a listed memory."""
     return record.keys() >= _EXPORT_FIELDS or record.keys() >= _ENTRY_FIELDS
 
 
@@ -23,7 +23,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     del source
     if "text" in record:
         memory = {name: value for name, value in record.items() if value} | {"content": record["text"]}
-        if record.get("retired") in ("replaced", "repeated"):  # A list has no lineages, which keep such a memory.
+        if record.get("retired") in ("replaced", "repeated"):  # Listings lack the lineage that these states need.
             memory["retired"] = "removed"
         record = {"user": record["user"], "memories": [memory]}
     export = read_export(record)

@@ -1,8 +1,8 @@
 """Place each block of a page under its headings and in its containers.
 
-1. A heading ends with its container. Only the page's title, and a heading that a `<div>` merely wraps, outlast theirs.
-2. What is under a heading, or in a tab or the like, is read alone.
-3. A component of an unknown name stays in its section. Several may be steps, so their headings stay in it, too.
+1. A heading's scope ends with its container, except for the page title and headings that are just wrapped in a `<div>`.
+2. The content under a heading, or inside a container such as a tab, is treated separately.
+3. Unknown components stay in their section. Repeated ones may be steps, so their headings also stay in it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _ANCHOR = re.compile(r"\\?\{:? ?#[^{}]*+\}$")
 
 @dataclass(slots=True, eq=False)
 class Scope:
-    """A heading of some `level`, a step, or a container's label. If it `is_apart`, its blocks join no others."""
+    """A heading, step or container label. If `is_apart` is true, its blocks are not joined with any others."""
 
     text: str
     kind: Literal["heading", "step", "label"]
@@ -36,7 +36,7 @@ class Scope:
 
     @property
     def may_be_step(self) -> bool:
-        """Whether the text alone may be an instruction."""
+        """Whether the text could be an instruction by itself."""
         if self.is_apart:
             return find_step_number(self.text) is not None
         return not tags.is_admonition(self.text)
@@ -48,10 +48,10 @@ Path = tuple[Scope, ...]
 
 @dataclass(slots=True)
 class _Frame:
-    """An open container, and the current `path` in it. Its headings cannot replace the first `fixed` scopes.
+    """An open container, and the current `path` in it. Headings inside it cannot replace the first `fixed` scopes.
 
-    `is_in_sequence` means that it or an outer container may be a step or a group of steps. In such a group,
-    `step_level` is the level of the headings that count as steps (0 before the first), and `step_count` numbers them.
+    `is_in_sequence` means that this or an outer container may be a step or a group of steps. In a group, `step_level`
+    is the heading level that counts as a step (0 until the first), and `step_count` numbers the steps.
     """
 
     container: Container
@@ -63,7 +63,7 @@ class _Frame:
 
 
 def place_blocks(blocks: Sequence[Block], title: Block | None) -> Iterator[tuple[Path, Node]]:
-    """Yield each block that is no heading, after its path. `title` is the heading of the whole page, if any."""
+    """Yield (path, block) for each block except headings. `title` is the page's title heading, if any."""
     outline = _Outline(blocks)
     for block, following in zip_longest(blocks, blocks[1:]):
         outline.enter(() if block is title else _list_containers(block, following))
@@ -78,13 +78,13 @@ def read_heading(heading: Node) -> tuple[int, str]:
 
 
 def is_lone_sentence(heading: Block, following: Block | None) -> bool:
-    """Tell whether a heading has nothing under it and says something itself, as `## Never share a key` does."""
+    """Return whether a heading has no content but is a statement itself, such as `## Never share a key`."""
     level, name = read_heading(heading.node)
     return _is_bare(heading, following) and level > 1 and (" " in name or not name.isascii())
 
 
 def find_common_path(paths: Sequence[Path]) -> Path:
-    """Return the scopes with which all of the paths begin."""
+    """Return the longest common prefix of the paths."""
     common = paths[0]
     for path in paths:
         while path[: len(common)] != common:
@@ -93,7 +93,7 @@ def find_common_path(paths: Sequence[Path]) -> Path:
 
 
 def _is_bare(heading: Block, following: Block | None) -> bool:
-    """Return whether a heading is last, or directly followed by a heading that is not below it."""
+    """Return whether a heading is last, or is directly followed by a heading of the same or a higher level."""
     return following is None or (following.node.type == "heading" and following.node.tag <= heading.node.tag)
 
 
@@ -107,7 +107,7 @@ def _list_containers(block: Block, following: Block | None) -> tuple[Container, 
 
 
 class _Outline:
-    """The open containers and headings, while a page is read from top to bottom."""
+    """Tracks the open containers and headings while a page is read from top to bottom."""
 
     def __init__(self, blocks: Sequence[Block]) -> None:
         containers = {container for block in blocks for container in block.containers}
@@ -119,7 +119,7 @@ class _Outline:
         return self._frames[-1].path
 
     def enter(self, containers: Sequence[Container]) -> None:
-        """Close and open containers, so that just these are open."""
+        """Close and open containers until exactly these are open."""
         for depth, container in enumerate(containers, 1):
             if depth == len(self._frames) or self._frames[depth].container is not container:
                 self._frames[depth:] = [self._open(container, self._frames[depth - 1])]
@@ -141,7 +141,7 @@ class _Outline:
         return _Frame(container, path, len(path) if is_in_sequence else outer.fixed, is_in_sequence)
 
     def add_heading(self, heading: Block, following: Block | None) -> Node | None:
-        """Begin a heading's scope. Return a paragraph instead if the heading heads nothing."""
+        """Start a heading's scope. If the heading has no content, return it as a paragraph instead."""
         frame = self._frames[-1]
         level, name = read_heading(heading.node)
         if level == 1 and frame.container.may_be_code:
@@ -172,12 +172,12 @@ class _Outline:
         if following.containers[:depth] != heading.containers[:depth]:
             return True
         if any(not tags.is_independent(container.name) for container in following.containers[depth:]):
-            return False  # The headings of steps may have any level.
+            return False  # Step headings can have any level.
         if is_numbered or self._frames[-1].is_in_sequence:
             return _is_bare(heading, following)
         return is_lone_sentence(heading, following)
 
 
 def is_in_step(path: Path) -> bool:
-    """Tell whether a path leads into a step of a component."""
+    """Return whether a path is inside a step component."""
     return any(scope.kind == "step" for scope in path)

@@ -1,6 +1,6 @@
-"""Make a unit of each passage: the form of a user's own pages in MDX, and of the shared pages of release 0.7.0.
+"""Make one unit per passage. This form is used for users' own MDX pages, and for shared pages from release 0.7.0.
 
-A memory is known by its text, so the texts that this module makes must not change.
+Memories are identified by their text, so this module's output must not change.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from mnemolog.client.importer.units.unit import Unit
 
 
 class _Scope(NamedTuple):
-    """The `headings`, by level, that hold within the containers with these `labels`."""
+    """The `headings`, by level, that apply inside the containers with these `labels`."""
 
     labels: tuple[str, ...]
     headings: dict[int, str]
@@ -31,7 +31,7 @@ def list_units(blocks: Sequence[Block]) -> Iterator[Unit]:
 
 
 def _split_sections(blocks: Sequence[Block]) -> Iterator[tuple[tuple[str, ...], list[Block]]]:
-    """Yield the blocks under each heading, after the headings above them. A labelled container ends its headings."""
+    """Yield (headings, blocks) for each section. Headings inside a labelled container end with it."""
     scopes = [_Scope((), {})]
     section: list[Block] = []
     for block, following in zip_longest(blocks, blocks[1:]):

@@ -1,6 +1,6 @@
-"""Join the blocks that cannot be read apart into passages.
+"""Join blocks that only make sense together into passages.
 
-1. A list, a table or code stays with the paragraph before it. A numbered list keeps what interrupts it.
+1. Lists, tables and code stay with the preceding paragraph. A numbered list also keeps anything that interrupts it.
 2. A question, a bold label, or a paragraph that ends in a colon stays with what follows.
 
 A *lead* is the paragraph that begins a passage, and its *pieces* are the items, rows or code after it. `labels` are the
@@ -26,16 +26,16 @@ _MARKUP = re.compile(
     r"|\{(?:[{%]| ?[:.#])[^{}]*+\}|\[_?toc_?\]|&nbsp;|^\^[\w-]++$|^--8<--.*|[\s!-/:-@\[-`{-~\u2010-\u2027]",
     re.IGNORECASE,
 )
-"""An embedded file, an image, a link's address, a tag, `{: .wide}`, `[TOC]`, a block's id, a snippet, punctuation."""
+"""Matches embedded files, images, link addresses, tags, `{: .wide}`, `[TOC]`, block ids, snippets and punctuation."""
 _SUBPAGE = re.compile(r"\A\[[^\[\]]*+\]\([^\s:]*%20[0-9a-f]{32}\.(?:md|csv)\)")
-"""What Notion exports in the place of a subpage. It matches that page's questions, and answers none."""
+"""Matches Notion's link to a subpage, which would match that page's questions without answering them."""
 PART_CHARACTERS = 1_500
-"""With its headings, a part fits into half of the default budget."""
+"""At this size, a part and its headings fit in half of the default budget."""
 
 
 @dataclass(slots=True, eq=False)
 class Passage:
-    """A `lead`, and the items, rows or code that it introduces. `next_step` is the number that would go on its list."""
+    """A `lead`, and the items, rows or code that it introduces. `next_step` is the number that continues its list."""
 
     lead: str = ""
     pieces: list[str] = field(default_factory=list)
@@ -45,7 +45,7 @@ class Passage:
 
     @property
     def introduces(self) -> bool:
-        """Whether the passage is only a lead that needs what follows."""
+        """Whether the passage is only a lead for what follows."""
         is_short = not self.pieces and len(self.lead) < PART_CHARACTERS
         return is_short and bool(_INTRODUCES.search(self.lead.rpartition("\n\n")[2]))
 
@@ -68,7 +68,10 @@ class Passage:
         return [f"{self.lead} {ONE_ROW} {row}".strip() for row in self.pieces]
 
     def split(self) -> list[list[str]]:
-        """Divide a long passage between its pieces. Each part begins with the lead, or with the end of a long lead."""
+        """Split a long passage between its pieces.
+
+        Each part starts with the lead, truncated to its end if it is long.
+        """
         short_lead = self.lead if len(self.lead) <= LABEL_CHARACTERS else f"…{self.lead[-LABEL_CHARACTERS:]}"
         parts = [[self.lead]]
         size = len(self.lead)
@@ -82,17 +85,17 @@ class Passage:
 
 
 def has_text(body: str) -> bool:
-    """Tell whether a text has more than markup."""
+    """Return whether a text contains anything besides markup."""
     return "`" in body or bool(_MARKUP.sub("", body))
 
 
 def is_content(body: str) -> bool:
-    """Tell whether a text can answer a question, which neither markup nor a link to a subpage can."""
+    """Return whether a text has real content, rather than just markup or a link to a subpage."""
     return has_text(body) and not _SUBPAGE.fullmatch(body)
 
 
 def is_within(labels: tuple[str, ...], outer: tuple[str, ...]) -> bool:
-    """Tell whether the containers with these labels are the `outer` ones, or lie within them."""
+    """Return whether these labels are equal to or nested inside the `outer` labels."""
     return labels[: len(outer)] == outer
 
 
@@ -127,7 +130,7 @@ def _begin_passage(node: Node, pieces: list[str], labels: tuple[str, ...]) -> Pa
 
 
 def _continue_list(steps: Passage, interruptions: Sequence[Passage], next_items: list[str]) -> None:
-    """Add further items to a numbered list. What has interrupted the list becomes part of the item before."""
+    """Continue a numbered list. Anything that interrupted it becomes part of the previous item."""
     lines = [steps.pieces.pop()]
     for passage in interruptions:
         inner_labels = passage.labels[len(steps.labels) :]
@@ -136,7 +139,7 @@ def _continue_list(steps: Passage, interruptions: Sequence[Passage], next_items:
 
 
 def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
-    """Add a block to the passage before it if it belongs there, and return whether it does."""
+    """Add a block to the previous passage if it belongs there, and return whether it was added."""
     is_list = block.type.endswith("_list")
     is_code = block.type in {"fence", "code_block"}
     if passage.is_table:
@@ -144,7 +147,8 @@ def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
 
     if passage.pieces and is_code:
         passage.pieces[-1] += f"\n{pieces[0]}"
-    elif is_list or is_code:  # Markdown begins a new list at another bullet, or after a comment. A reader sees one.
+    # Markdown starts a new list after a different bullet or a comment, but readers see one list.
+    elif is_list or is_code:
         passage.pieces += pieces
     elif passage.pieces:
         return False
@@ -159,15 +163,15 @@ def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
 
 
 def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
-    """Move a lead that introduces containers, such as a group of tabs, to the beginning of each of them."""
+    """Move a lead that introduces containers, such as a group of tabs, to the start of each container."""
     joined: list[Passage] = []
     introduction = None
     for passage in passages:
         if introduction is None or not _is_below(passage, introduction):
-            # This passage ends the introduction, and may be the next one.
+            # This passage ends the current introduction, and may start a new one.
             introduction = passage if passage.introduces else None
         elif not is_within(joined[-1].labels, passage.labels):
-            # This is a container's first passage. Once copied, the introduction is no longer needed by itself.
+            # This is a container's first passage. Once the introduction is copied, the original can be dropped.
             passage.lead = f"{introduction.lead}\n\n{passage.lead}".strip()
             if joined[-1] is introduction:
                 joined.pop()
@@ -176,5 +180,5 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
 
 
 def _is_below(passage: Passage, outer: Passage) -> bool:
-    """Tell whether a passage is in a further container within those of another."""
+    """Return whether a passage is nested more deeply inside another passage's containers."""
     return passage.labels != outer.labels and is_within(passage.labels, outer.labels)

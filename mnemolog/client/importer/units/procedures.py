@@ -1,10 +1,10 @@
 """Find the passages that belong to one procedure.
 
-Steps are known by counting up from 1, whether they are list items, paragraphs, headings or labels. All that is between
-two steps belongs to their procedure, too.
+Steps are recognized by numbers that count up from 1, in list items, paragraphs, headings or labels. Everything between
+two steps also belongs to the procedure.
 
-A *passage* is blocks that cannot be read apart (`passages.py`). A *scope* is a heading, a step or a container's label,
-and a *path* is the scopes around a passage (`outline.py`). A scope that is *apart* begins a section of its own.
+A *passage* is a group of blocks that belong together (`passages.py`). A *scope* is a heading, step or container label,
+and a *path* lists the scopes around a passage (`outline.py`). A scope that is *apart* starts its own section.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from mnemolog.client.importer.units.outline import Path, find_common_path, is_in
 from mnemolog.client.importer.units.passages import Passage
 
 _MAX_STEP_PASSAGES = 100
-"""Numbers that are further apart belong to chapters, not to steps."""
+"""Numbers that are further apart than this are chapters rather than steps."""
 _ALTERNATIVES = frozenset(("option", "method", "alternative", "example", "scenario", "case", "solution", "figure"))
-"""As in "Option 2". A word that is missing here only joins more than is needed."""
+"""Words as in "Option 2". If one is missing from this list, more text is joined than necessary."""
 
 
 @dataclass(slots=True)
@@ -34,7 +34,7 @@ class PlacedPassage:
 
 
 class _Step(NamedTuple):
-    """A numbered line or scope within `path`. It covers the passages from `start` to before `end`."""
+    """A numbered line or scope within `path`. It covers the passages from `start` up to, but excluding, `end`."""
 
     label: StepNumber
     path: Path
@@ -43,7 +43,7 @@ class _Step(NamedTuple):
 
 
 def join_procedures(passages: Sequence[PlacedPassage]) -> None:
-    """Flag the passages of procedures, and let no scope within a procedure be apart."""
+    """Flag the passages that belong to procedures, and keep their scopes in one section."""
     for placed in passages:
         placed.is_in_procedure = is_in_step(placed.path)
 
@@ -56,7 +56,7 @@ def join_procedures(passages: Sequence[PlacedPassage]) -> None:
 
 
 def _include_final_containers(passages: Sequence[PlacedPassage]) -> None:
-    """Include the containers that a last step introduces: "3. Run the installer:", and a tab for each system."""
+    """Include the containers that a final step introduces, such as a tab per system after "3. Run the installer:"."""
     step_path = None
     for previous, placed in pairwise(passages):
         if step_path is None and previous.is_in_procedure and _list_lines(previous.passage)[-1].endswith(":"):
@@ -80,7 +80,7 @@ def _is_in_container(path: Path, outer: Path) -> bool:
 
 
 def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Step]]:
-    """Yield each step with the next one. That is its sibling, or else continues the count under another heading."""
+    """Yield each step with the next one, which is either its sibling or continues the count under another heading."""
     siblings: dict[tuple[Path, StepNumber], _Step] = {}
     latest: _Step | None = None
     for step in _list_steps(passages):
@@ -94,7 +94,7 @@ def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Ste
 
         if previous is not None and step.start - previous.start <= _MAX_STEP_PASSAGES:
             yield previous, step
-        # Only a number that starts or continues a count can have a next step. A stray "7." cannot.
+        # Only track numbers that start or continue a sequence, so that a stray "7." is ignored.
         if previous is not None or number <= 1:
             siblings[step.path, step.label] = latest = step
 
@@ -114,12 +114,12 @@ def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
 
 
 def _read_number(line: str) -> StepNumber | None:
-    """Return the number of a step. Alternatives and the numbered questions of an FAQ are no steps."""
+    """Return a step's number. Alternatives and numbered FAQ questions are not steps."""
     number = find_step_number(line)
     return None if number is None or number.word in _ALTERNATIVES or is_question(line) else number
 
 
 def _list_lines(passage: Passage) -> list[str]:
-    """Return the lines that can begin a step: those of the lead, and the first line of each item."""
+    """Return the lines that can start a step: the lead's lines, and the first line of each item."""
     items = [] if passage.is_table else passage.pieces
     return [*passage.lead.split("\n"), *(item.partition("\n")[0] for item in items)]

@@ -1,7 +1,7 @@
-"""Pack the passages of each section into units. A context takes few shared memories, so each must bring enough.
+"""Pack each section's passages into units. Contexts include few shared memories, so each must be substantial.
 
-1. Neighbouring passages are one unit up to 800 characters, and a procedure is one up to 1,500.
-2. If a section needs several units, each says that it is incomplete. That also covers steps that were not recognized.
+1. Adjacent passages are combined up to 800 characters, and procedures up to 1,500.
+2. If a section needs several units, each is marked as incomplete. This also covers steps that were not recognized.
 3. Each row of a table is a unit, unless the table is part of a step.
 4. A unit begins with the scopes that all its passages share. Other scopes are named in its body:
 
@@ -34,7 +34,7 @@ _UNIT_CHARACTERS = 800
 
 
 class _Fragment(NamedTuple):
-    """A text that is never divided: a passage, a part of a long list, or a row. `position` orders a page's units."""
+    """An indivisible text: a passage, part of a long list, or a row. `position` gives its order on the page."""
 
     position: int
     path: Path
@@ -48,7 +48,7 @@ _Part = list[_Fragment]
 
 
 def list_units(blocks: Sequence[Block], title: Block | None) -> list[Unit]:
-    """Return the units of a page, without the title of its front matter."""
+    """Return a page's units, without the title from its front matter."""
     passages = _list_passages(blocks, title)
     join_procedures(passages)
 
@@ -82,7 +82,7 @@ def _list_passages(blocks: Sequence[Block], title: Block | None) -> list[PlacedP
 
 
 def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
-    """Yield the passages. One that only introduces tabs or the like moves to the beginning of each of them."""
+    """Yield the passages, moving any that only introduces containers to the start of each container."""
     for _, group in groupby(passages, key=lambda placed: _list_headings(placed.path)):
         neighbours = list(group)
         for placed in neighbours:
@@ -107,13 +107,13 @@ def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
 
 
 def _may_be_chapter(heading: Scope) -> bool:
-    """Tell "3. Limits", whose tables are asked row by row, from "Step 3: Grant these rights"."""
+    """Distinguish a chapter such as "3. Limits", whose tables are split by row, from "Step 3: Grant these rights"."""
     number = find_step_number(heading.text)
     return not heading.is_apart and number is not None and not number.word
 
 
 def _find_section(path: Path) -> Path:
-    """Return a path up to its innermost scope that is apart."""
+    """Truncate a path after its innermost scope that starts a section."""
     while path and not path[-1].is_apart:
         path = path[:-1]
     return path
@@ -131,7 +131,7 @@ def _list_headings(path: Path) -> list[Scope]:
 
 
 def _pack_section(fragments: Sequence[_Fragment], depth: int) -> Iterator[list[_Part]]:
-    """Yield each series of parts that are incomplete without each other. `depth` counts the section's scopes."""
+    """Yield each series of parts that belong together. `depth` is the number of scopes in the section's path."""
     parts: list[_Part] = []
     for bundle in _list_bundles(fragments, depth):
         if len(bundle) == 1 and bundle[0].is_row:
@@ -147,7 +147,7 @@ def _pack_section(fragments: Sequence[_Fragment], depth: int) -> Iterator[list[_
 
 
 def _list_bundles(fragments: Sequence[_Fragment], depth: int) -> Iterator[_Part]:
-    """Yield the largest groups that fit into a unit: a procedure, else a step or a container, else one fragment."""
+    """Yield the largest groups that fit in a unit: a whole procedure, a step or container, or a single fragment."""
     for is_procedure, group in groupby(fragments, key=attrgetter("is_in_procedure")):
         run = list(group)
         if _fits(run) and (is_procedure or not _has_row(run)):
@@ -167,7 +167,7 @@ def _can_join(part: _Part, bundle: _Part) -> bool:
 
 
 def _fits(part: _Part) -> bool:
-    """Return whether fragments fit into one unit, counting separators and the names of scopes that are not apart."""
+    """Return whether the fragments fit in one unit, including separators and the names of inline scopes."""
     has_steps = any(fragment.is_in_procedure for fragment in part)
     scopes = {scope for fragment in part for scope in fragment.path if not scope.is_apart}
     size = sum(len(fragment.text) + len("\n\n") for fragment in part) + sum(len(scope.text) for scope in scopes)
@@ -215,7 +215,7 @@ def _name_heading(scope: Scope) -> str:
 
 
 def _write_body(part: _Part, depth: int) -> str:
-    """Join fragments, and name each of their scopes from `depth` on where it begins."""
+    """Join fragments, inserting the name of each scope from `depth` onwards where it starts."""
     texts = []
     for scopes, group in groupby(part, key=lambda fragment: fragment.path[depth : depth + 1]):
         if scopes:
@@ -228,5 +228,5 @@ def _write_body(part: _Part, depth: int) -> str:
 
 def _name_scope(scope: Scope, body: str) -> str:
     text = f"{scope.text} {body}" if scope.text.endswith((".", ":")) else f"{scope.text}: {body}"
-    # A prompt has no line breaks, so only brackets show where a label such as "Germany" ends.
+    # Prompts have no line breaks, so use brackets to show where a label such as "Germany" stops applying.
     return f"[{text}]" if scope.kind == "label" and not tags.is_admonition(scope.text) else text

@@ -1,4 +1,4 @@
-"""A part of a page that makes sense alone."""
+"""A self-contained part of a page."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from typing import NamedTuple
 ONE_ROW = "(one row of a table)"
 _SHORTENED = "(incomplete: part of a section)"
 PART_NAME = re.compile(r"\(incomplete: part (?:\d++ of \d++|of a section)\)\n?")
-"""How a part's body begins. That changes whenever a section gets another part, so comparisons leave it out."""
+"""Matches the label at the start of a part. It changes when a section grows, so comparisons ignore it."""
 
 
 class Unit(NamedTuple):
-    """What a reader needs whole: a `body`, under the `title` of the front matter and under its `headings`.
+    """A self-contained `body`, with its `headings` and the `title` from the front matter.
 
-    `name` is the file's, if the page has no title. `containers` are the labels of the tabs and admonitions around it.
-    `folder` tells the page from others of the same title. `paragraphs` are the pieces of the body that can be left out
-    singly, if the page was divided by section.
+    `name` is the file name, used if the page has no title. `containers` lists the labels of the enclosing tabs and
+    admonitions. `folder` distinguishes pages with the same title. If the page was split by section, `paragraphs` lists
+    the parts of the body that can be omitted individually.
     """
 
     title: str
@@ -30,7 +30,7 @@ class Unit(NamedTuple):
 
     @property
     def labels(self) -> list[str]:
-        """The folder, the title, the headings and the containers' labels, without a repetition."""
+        """The folder, title, headings and container labels, without duplicates."""
         title = self.title or self.name
         if title.casefold() in map(str.casefold, self.headings[:1]):
             title = ""
@@ -53,11 +53,11 @@ class Unit(NamedTuple):
         return Unit("", self.headings, self.body).text
 
     def keep_paragraphs(self, paragraphs: Sequence[str]) -> Unit:
-        """Return the unit with only some of its paragraphs. It then says that it is incomplete."""
+        """Return the unit with only these paragraphs, marked as incomplete."""
         body = "\n\n".join(paragraphs)
         return self._replace(body=f"{_SHORTENED}\n{body}", paragraphs=tuple(paragraphs))
 
 
 def name_part(number: int, count: int) -> str:
-    """Return the words that tell a model that it reads only a part, or "" for the only part."""
+    """Return the label that tells a model that it is reading only a part, or "" if there is just one part."""
     return f"(incomplete: part {number} of {count})" if count > 1 else ""
