@@ -30,7 +30,7 @@ PROMPT_LOG = "logs.json"
 _ROLES = {"user": "user", "gemini": "assistant"}
 _FILE_CONTENTS = "\n--- Content from referenced files ---"
 _CONTEXTS = ("<session_context>", "<hook_context>")
-_SUMMARY_RECEIPT = "Got it. Thanks for the additional context!"
+_SUMMARY_REPLY = "Got it. Thanks for the additional context!"
 """The fixed reply that Gemini CLI puts after a summary of the history."""
 
 
@@ -142,7 +142,7 @@ class _Transcript:
 
 def _clean_text(text: str) -> str:
     """Return a text without attached file contents, or "" if Gemini CLI wrote it only for the model."""
-    is_for_the_model = text.lstrip().startswith(_CONTEXTS) or text == _SUMMARY_RECEIPT or _is_summary(text)
+    is_for_the_model = text.lstrip().startswith(_CONTEXTS) or text == _SUMMARY_REPLY or _is_summary(text)
     return "" if is_for_the_model else text.partition(_FILE_CONTENTS)[0]
 
 
