@@ -1,7 +1,7 @@
 """Names of API tokens.
 
-A token's name is its id, so every fact that the token writes keeps the name, even after revocation. Erasure never
-removes a fact's actor, so a token must be named after a program, never after a person.
+A token's name is its id, so it appears in every fact that the token writes, even after revocation. Erasure never
+removes a fact's actor, so tokens must be named after programs rather than people.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ async def make_token_id(people: StorePeople, tenant: str, name: str, user: str |
 
 
 async def _find_person(people: StorePeople, tenant: str, name: str) -> str | None:
-    """Return a person whose name, or e-mail address before the @, equals consecutive words of `name`."""
+    """Return a user whose name, or email address before the @, matches consecutive words in `name`."""
     words = re.finditer(r"[A-Za-z0-9]+", name)
     runs = {name[first.start() : last.end()] for first, last in combinations_with_replacement(words, 2)}
-    # People are looked up by exact prefix, so each likely spelling of a run is tried.
+    # Users are looked up by exact prefix, so try each likely spelling.
     runs |= {run.replace("-", separator) for run in runs for separator in " ."}
     runs |= {*map(str.lower, runs), *map(str.title, runs)}
     for run in sorted(runs):

@@ -1,4 +1,4 @@
-"""The line by which a reader recognizes a conversation that has no title."""
+"""Find a line to label a conversation that has no title."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTIL
 
 
 async def find_first_line(queries: StoreQueries, tenant: str, span: ConversationSpan) -> str | None:
-    """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
+    """Return the first line of dialogue, or None if there is a title or the opening messages have no dialogue."""
     if span.title:
         return None
     if not get_pending_batch(span.first) and (line := _cut_line(span.first)):

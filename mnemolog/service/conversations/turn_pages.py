@@ -1,13 +1,13 @@
-"""Page through a conversation in the order of its turns.
+"""Page through a conversation in turn order.
 
-1. A reply is listed under the question that it names, even if it was stored after later turns, as a regenerated answer
-   is. So pages that are joined show no answer under another question.
-2. No index leads from a question to its replies, so a page looks ahead for them. A reply that is stored more than
-   `MOST_DISTANCE` messages after its question therefore stays where it was stored.
-3. The cursor of a reply has its question's place and its own. It thus outlasts the erasure of either.
+1. A reply is listed under its question, even if it was stored after later turns, as regenerated answers are.
+   Concatenated pages therefore never show an answer under the wrong question.
+2. There is no index from a question to its replies, so each page looks ahead for them. A reply stored more than
+   `MOST_DISTANCE` messages after its question is therefore listed where it was stored.
+3. A reply's cursor contains both its question's place and its own, so it still works if either is erased.
 
-A *place* is a message's timestamp and id, by which it is stored. Messages stored as Q1, Q2, A2, A1 are listed as Q1,
-A1, Q2, A2, because the position of A1 is (place of Q1, place of A1).
+A *place* is a message's timestamp and id, which determine its storage order. Messages stored as Q1, Q2, A2, A1 are
+listed as Q1, A1, Q2, A2, because A1's position is (place of Q1, place of A1).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _AFTER_ALL_IDS = "g"  # sorts after every hexadecimal id, as "" sorts before the
 
 
 class _Position(NamedTuple):
-    """Where a message is listed. `anchor` is the place of its question, or else its own place."""
+    """A message's position in the listing. `anchor` is its question's place, or else its own."""
 
     anchor: PageEnd
     place: PageEnd
@@ -51,7 +51,7 @@ class TurnPager:
         self._chat = chat
         self._keep = keep
         self._questions: dict[str, _Question | None] = {}
-        """By id, each question that was looked up, or None if there is no such question."""
+        """The questions looked up so far, by id, with None for those that don't exist."""
 
     async def read(self, limit: int, cursor: str | None, *, newest_first: bool) -> tuple[list[MessageRow], str | None]:
         """Return a page in the requested order, and the next cursor if there are more. Raises ServiceError.
@@ -73,10 +73,11 @@ class TurnPager:
         return page, None
 
     async def _find_newer(self, after: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Return more than a page of the messages that are listed next, or all that are left."""
+        """Return more than a page of the next messages, or all remaining ones."""
         found: dict[_Position, MessageRow] = {}
         size = 0
-        last: MessageRow | None = None  # It has filled the page. Beyond it, only replies to earlier questions count.
+        # The message that filled the page. After it, only replies to earlier questions count.
+        last: MessageRow | None = None
 
         start = PageEnd(after.anchor.created, "") if after else None
         async for row in self._iterate(start, newest_first=False):
@@ -95,9 +96,9 @@ class TurnPager:
         return found
 
     async def _find_older(self, before: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Return more than a page of the messages that are listed before a position, or all that are left."""
+        """Return more than a page of the messages before a position, or all remaining ones."""
         found = await self._find_late_replies(before) if before else {}
-        waiting = [*found]  # A reply counts only once its question is reached, as other messages may lie between.
+        waiting = [*found]  # A reply only counts once we reach its question, as other messages may lie between.
         count = size = 0
 
         start = PageEnd(before.anchor.created, _AFTER_ALL_IDS) if before else None
@@ -128,7 +129,7 @@ class TurnPager:
         return found
 
     async def _iterate(self, after: PageEnd | None, *, newest_first: bool) -> AsyncIterator[MessageRow]:
-        """Yield messages in the order of storing. Each batch's questions are recorded, which spares looking them up."""
+        """Yield messages in storage order, recording each batch's questions to avoid looking them up."""
         chat = replace(self._chat, newest_first=newest_first)
         while True:
             rows = await self._queries.messages(self._tenant, chat, 0, ROWS_AT_ONCE, after)
@@ -143,7 +144,7 @@ class TurnPager:
             after = _get_place(rows[-1])
 
     async def _locate(self, row: MessageRow) -> _Position:
-        """Return where a message is listed: under the question that it names, if that is near enough, or by itself."""
+        """Return a message's position: under its question if that is close enough, or else where it was stored."""
         place = _get_place(row)
         if row["role"] != "USER" and "question" in row:
             question = await self._find_question(row["question"])
@@ -152,10 +153,10 @@ class TurnPager:
         return _Position(anchor=place, place=place)
 
     async def _find_question(self, identifier: str) -> _Question | None:
-        """Return the place and the number of a question of this conversation, or None."""
+        """Return the place and number of a question in this conversation, or None."""
         if identifier not in self._questions:
             row = await self._queries.message(self._tenant, identifier)
-            # A publisher may name any id.
+            # A publisher can reference any id.
             is_own = row and row["role"] == "USER" and Filter(row["agent"], row["invoker"], row["group"]) == self._chat
             self._questions[identifier] = _Question(_get_place(row), row["number"]) if row and is_own else None
         return self._questions[identifier]

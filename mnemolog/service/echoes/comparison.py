@@ -1,4 +1,4 @@
-"""Compare a message with claims, in steps that leave the event loop to other requests.
+"""Compare a message with claims, in small steps that don't block the event loop.
 
 A *claim* is a sentence of a memory or message that is being undone or erased. `service.echoes.repeats` scores how
 unlikely it is that a sentence shares a claim's words by chance. This module applies that to stored messages of any
@@ -9,7 +9,7 @@ length:
     async for match in text.find_matches(claims, NEAR, word_counts):
         ...  # An echo if `match.is_echo`, and otherwise a near miss, which a user should review.
 
-More comparisons produce more chance matches. So the further a message is from the source, the higher it must score.
+More comparisons produce more chance matches, so messages further from the source need a higher score.
 """
 
 from __future__ import annotations
@@ -44,15 +44,15 @@ NEAR_TURNS = 5
 _CHUNK_CHARACTERS = 20_000
 """A longer text is cut into chunks, which are parsed one at a time."""
 _QUESTION_CHARACTERS = 100_000
-"""How much of a question is read."""
+"""The maximum number of characters to read from a question."""
 _THOROUGH_WORDS = 2_000
-"""Claims with this many words in all are compared with every chunk of a text. For more, `ChunkIndex` chooses."""
+"""Up to this many claim words are compared with every chunk. Beyond that, `ChunkIndex` selects the chunks."""
 
-# How much work is done before yielding to the event loop.
+# How much work to do before yielding to the event loop.
 _WORDS_PER_STEP = 200
 _VALUES_PER_STEP = 500
 
-# The sample that shows which words are common for a user: so many messages, and the beginning of each.
+# The sample used to find a user's common words: the number of messages, and how much of each.
 _COUNTED_MESSAGES = 300
 _COUNTED_CHARACTERS = 5_000
 
@@ -60,11 +60,11 @@ _COUNTED_CHARACTERS = 5_000
 class Margins(NamedTuple):
     """How far a match must exceed the usual threshold.
 
-    Scores are decimal logarithms, so a margin of 1 asks for shared words that are ten times as rare.
+    Scores are base-10 logarithms, so a margin of 1 requires shared words that are ten times as rare.
     """
 
     words: float
-    """The margin for what a message says."""
+    """The margin for the message's text."""
     values: float
     """The margin for its other stored values, such as metadata and the arguments of tool calls."""
 
@@ -88,7 +88,7 @@ def choose_margins(turns_between: int) -> Margins:
 class WordCountCache:
     """A lazy cache of each owner's word counts `before` a timestamp (µs), excluding the sources.
 
-    A word that a user often writes, such as the name of their town, is weak evidence of an echo.
+    Words that a user often writes, such as the name of their town, are weak evidence of an echo.
     """
 
     ports: Ports
@@ -98,7 +98,7 @@ class WordCountCache:
     _by_owner: dict[tuple[str, str], WordCounts] = field(default_factory=dict)
 
     async def read(self, owner: tuple[str, str]) -> WordCounts:
-        """Return the word counts of an agent and a person."""
+        """Return the word counts for an agent and user."""
         if owner not in self._by_owner:
             self._by_owner[owner] = await read_word_counts(self.ports, self.tenant, owner, self.before, self.source_ids)
         return self._by_owner[owner]
@@ -115,12 +115,12 @@ class ParsedText:
 
     @classmethod
     async def read(cls, text: str, question: ParsedQuestion) -> Self:
-        """Split a text into chunks, and these into sentences and words."""
+        """Split a text into chunks, and each chunk into sentences and words."""
         chunks = cut_text(text, _CHUNK_CHARACTERS)
         return cls([await process_text(len(chunk), partial(ParsedAnswer, chunk, question)) for chunk in chunks])
 
     def has_rarest_word(self, claim: Claim) -> bool:
-        """Return whether the text has a claim's rarest word, and so does more than ask about the claim."""
+        """Return whether the text contains a claim's rarest word, and so is not just asking about the claim."""
         if claim not in self._has_rarest_word:
             self._has_rarest_word[claim] = any(chunk.has_rarest_word(claim) for chunk in self.chunks)
         return self._has_rarest_word[claim]
@@ -128,11 +128,11 @@ class ParsedText:
     async def find_matches(
         self, claims: Collection[Claim], margin: float, word_counts: WordCountCache, owner: tuple[str, str]
     ) -> AsyncGenerator[Match]:
-        """Yield the echoes and near misses. The owner's word counts are read only if a word is shared."""
+        """Yield the echoes and near misses. The owner's word counts are only loaded if a word is shared."""
         if not self.chunks:
             return
 
-        # Comparing all claims with all chunks costs their product, so a long text has a budget across all calls.
+        # Comparing every claim with every chunk is quadratic, so a long text has a budget shared by all calls.
         if len(self.chunks) > 1:
             self._compared_words += sum(len(claim.words) for claim in claims)
         compare = self._compare_with_all if self._compared_words <= _THOROUGH_WORDS else self._compare_with_chosen
@@ -177,7 +177,7 @@ class MessageText:
 
     @classmethod
     async def read(cls, row: Mapping[str, Any], question: str) -> Self:
-        """Split a message into words. Words that also occur in `question` are no evidence of an echo."""
+        """Split a message into words. Words that also occur in `question` are not evidence of an echo."""
         values: dict[str, None] = {}  # an ordered set
         for count, value in enumerate(iterate_values(row), 1):
             values[value] = None
@@ -205,7 +205,7 @@ class MessageText:
 async def read_claims(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Claim]:
     """Return the claims of a text of any length, as `iterate_claims` finds them.
 
-    Greetings and thanks are left out, because an answer that returns them repeats nothing about the person.
+    Greetings and thanks are excluded, because returning them reveals nothing about the user.
     """
     await asyncio.sleep(0)
     current = await process_text(len(current_text), partial(parse_current_text, current_text))
@@ -215,7 +215,7 @@ async def read_claims(text: str, *, by_assistant: bool = False, current_text: st
     for chunk in chunks:
         claims += await process_text(len(chunk), partial(_read_chunk, chunk, current, by_assistant=by_assistant))
 
-    if by_assistant:  # An assistant's claims are sized by its whole message, and not only by their chunk.
+    if by_assistant:  # Size an assistant's claims by the whole message, not just by their chunk.
         return [claim._replace(size=claim.size * len(chunks)) for claim in claims]
     return claims
 
@@ -228,10 +228,10 @@ async def read_words(text: str) -> set[str]:
 async def read_word_counts(
     ports: Ports, tenant: str, owner: tuple[str, str], before: int, source_ids: Container[str]
 ) -> WordCounts:
-    """Count the words in an owner's last messages before a timestamp (µs), which later text cannot have influenced.
+    """Count the words in an owner's last messages before a timestamp (µs), so that later text has no influence.
 
-    If there are too few, the person's later messages are added. Later answers never are, because a false claim must
-    not come to look like common wording by being repeated.
+    If there are too few, the user's later messages are added. Later answers never are, so that repeating a false claim
+    cannot make it look like common wording.
     """
     word_counts = WordCounts()
     earlier = await ports.provenance.find_before(tenant, *owner, before, _COUNTED_MESSAGES)

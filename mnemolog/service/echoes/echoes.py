@@ -1,7 +1,7 @@
 """Find the messages that repeat a source, so that an undo or an erasure can cascade to them.
 
-An echo is a message that saw a source (see `readers`) and repeats it, in its words or in any other stored value. An
-echo becomes a source only for the claims that it repeats, never for its own words, so a chain cannot drift.
+An *echo* is a message that saw a source (see `readers`) and repeats it, in its text or any other stored value. An echo
+only becomes a source for the claims that it repeats, never for its own words, so a chain cannot drift.
 
 A *source* is a memory or message that is being undone or erased, and its *claims* are its sentences. A *near miss*
 shares words with a claim, but too few to be an echo.
@@ -36,8 +36,8 @@ _SPELLED_CHARACTERS = 100_000
 class Answer:
     """A message, with the ids of the sources that it was `given` and the result of comparing it with them.
 
-    `claims` are the source claims that an echo repeats. `words` are the words shared with those claims, or
-    else with near misses. `score` is the best match's score. `lacks_list` is set if a near miss has words of unknown
+    `claims` contains the source claims that an echo repeats, and `words` contains the words shared with those claims,
+    or else with near misses. `score` is the best match's score. `lacks_list` is set if a near miss has words of unknown
     rarity.
     """
 
@@ -77,7 +77,7 @@ class Answer:
 
 
 def spell_shared(words: AbstractSet[str], text: str) -> list[str]:
-    """Return the first few of some words, as a text spells them."""
+    """Return the first few of these words, as they are spelled in a text."""
     spellings = spell_words(words, text[:_SPELLED_CHARACTERS])
     return [spelling[:_SHOWN_WORD_CHARACTERS] for spelling in spellings[:_SHOWN_WORDS]]
 
@@ -95,7 +95,7 @@ def warn_of_many_echoes(echoes: int, answers: int) -> list[str]:
 
 
 def warn_of_missing_list(answers: Iterable[Answer]) -> list[str]:
-    """Return a warning if some answers are only possible echoes because the rule cannot judge their language."""
+    """Return a warning if some answers could not be confirmed as echoes because their language has no word list."""
     if not (count := sum(answer.lacks_list and answer.is_possible for answer in answers)):
         return []
     reason = "there is no word list for their language, so only literal repetitions are matched"
@@ -103,10 +103,10 @@ def warn_of_missing_list(answers: Iterable[Answer]) -> list[str]:
 
 
 class EchoFinder:
-    """Collects in `answers` the messages that saw the sources. With `user`, only that person's can be echoes.
+    """Collects the messages that saw the sources in `answers`. If `user` is set, only their messages can be echoes.
 
-    `reader` is the person of a restricted credential: other people's messages are then not even listed. If the
-    operation is `reversible`, an answer that only confirms a source also counts as an echo.
+    `reader` is the user of a restricted credential, in which case other users' messages are not listed at all. For a
+    `reversible` operation, an answer that merely confirms a source also counts as an echo.
     """
 
     def __init__(self, ports: Ports, tenant: str, user: str | None, reader: str | None, *, reversible: bool) -> None:
@@ -115,13 +115,13 @@ class EchoFinder:
         self._readers = Readers(ports, tenant, reader, self._get_repeated)
 
         self._waiting: dict[str, Source] = {}
-        """The sources whose readers are not found yet."""
+        """The sources whose readers have not been found yet."""
         self._source_ids: set[str] = set()
         self._word_counts = WordCountCache(ports, tenant, self._source_ids, ports.clock())
 
         self._texts: dict[str, MessageText] = {}
         self._callers: dict[str, MessageRow] = {}
-        """The readers that have called a tool."""
+        """The readers that called a tool."""
         self.answers: dict[str, Answer] = {}
 
     @property
@@ -131,22 +131,22 @@ class EchoFinder:
         return sorted(echoes, key=lambda answer: answer.row["created"])
 
     def list_reached(self) -> list[MessageRow]:
-        """Return the answers, the other replies of the turns that were given a source, and the calls after an echo.
+        """Return the answers, the other replies in turns that were given a source, and any tool calls after an echo.
 
-        An echo may be an offer, which a later turn carries out on the person's "Yes, please".
+        An echo may be an offer, which a later turn carries out after the user says "Yes, please".
         """
         first_echoes = {make_filter(echo.row): echo.row["number"] for echo in reversed(self.echoes)}
         later = [row for row in self._callers.values() if row["number"] > first_echoes.get(make_filter(row), math.inf)]
         return [*(answer.row for answer in self.answers.values()), *self._readers.list_turn_rows(), *later]
 
     def can_be_echo(self, row: MessageRow) -> bool:
-        """Return whether a message can be an echo: it is addressed to the person, and is not itself a source."""
+        """Return whether a message can be an echo. It must be addressed to the user, and not be a source itself."""
         return row["id"] not in self._source_ids and row["role"] != "USER" and self._user in {None, row["invoker"]}
 
     async def add_memory(self, row: MemoryRow, texts: Mapping[int, str], remaining_text: str = "") -> None:
         """Add the versions of a memory, with their texts, to the sources.
 
-        An answer that repeats only what `remaining_text` says, too, is no echo.
+        An answer that only repeats what is also in `remaining_text` is not an echo.
         """
         by_text = {
             text: frozenset(await read_claims(text, current_text=remaining_text)) for text in set(texts.values())
@@ -162,9 +162,10 @@ class EchoFinder:
             self._add_source(Source(row, {MESSAGE_VERSION: frozenset(claims)}))
 
     async def search(self, limit: int, period: range = ALL_TIMES) -> None:
-        """Find the echoes of the sources added since the last search, transitively. Stop above `limit` echoes.
+        """Transitively find the echoes of the sources added since the last search, stopping above `limit`.
 
-        Only the answers of the `period` (µs) count as given these sources. Their echoes are followed beyond it.
+        Only answers within `period` (µs) count as having been given these sources, but their echoes are followed beyond
+        it.
         """
         echo_count = 0
         while self._waiting:
@@ -186,7 +187,7 @@ class EchoFinder:
         return frozenset(self.answers[identifier].claims if identifier in self.answers else ())
 
     async def _check_reader(self, reading: Reading) -> bool:
-        """Compare a message with the claims that it saw, and return whether it has newly become an echo.
+        """Compare a message with the claims that it saw, and return whether it just became an echo.
 
         A message that repeats new claims is queued as a source.
         """
@@ -209,23 +210,23 @@ class EchoFinder:
         return answer.is_echo and not repeated_before
 
     async def _compare_answer(self, answer: Answer, reading: Reading) -> None:
-        """Record in `answer` its matches with the claims that it saw, and is not yet known to repeat."""
+        """Record an answer's matches with the claims that it saw and is not already known to repeat."""
         text = self._texts.get(answer.row["id"])
         for margins, seen in reading.claims.items():
-            claims = (seen - answer.claims) if answer.claims else seen  # A large set is not copied for each message.
+            claims = (seen - answer.claims) if answer.claims else seen  # Avoid copying a large set for each message.
             if claims:
                 text = text or await MessageText.read(answer.row, await self._read_question_text(answer.row))
                 async for match in text.find_matches(claims, margins, self._word_counts):
                     answer.add_match(match, is_echo=match.is_echo(reversible=self._reversible))
         answer.claims |= reading.copied
-        if text and reading.given_ids:  # Cached, because the message may have been given further echoes.
+        if text and reading.given_ids:  # Cache it, because the message may have been given other echoes too.
             self._texts[answer.row["id"]] = text
 
     async def _compare_question(self, answer: Answer, reading: Reading) -> None:
-        """Mark a person's own message as a possible echo if its words, title or metadata repeat a claim."""
+        """Mark a user's own message as a possible echo if its text, title or metadata repeats a claim."""
         claims = frozenset().union(*reading.claims.values())
         text = await MessageText.read(answer.row, "")
-        # In the title and the metadata, any match counts. In the words, only one that does more than ask about it.
+        # Any match in the title or metadata counts. A match in the text must do more than ask about the claim.
         async for match in replace(text, words=ParsedText()).find_matches(claims, DISTANT, self._word_counts):
             answer.add_match(match, is_echo=False)
         async for match in replace(text, values=ParsedText()).find_matches(claims, DISTANT, self._word_counts):
@@ -233,7 +234,7 @@ class EchoFinder:
                 answer.add_match(match, is_echo=False)
 
     async def _read_question_text(self, answer: MessageRow) -> str:
-        """Return the text of an answer's question, whose words the answer may repeat without being an echo.
+        """Return the text of an answer's question. The answer can repeat these words without being an echo.
 
         Recalled context is stripped from the text. If the question is itself a source, the result is empty.
         """

@@ -1,10 +1,10 @@
-"""Choose the chunks of a long answer that a claim is compared with.
+"""Choose which chunks of a long answer to compare with a claim.
 
-Comparing each claim of a long source with each chunk of a long answer would cost their product. An index of the
-answer's words finds the sentences that share most with a claim, and only their chunks are compared.
+Comparing every claim in a long source with every chunk of a long answer would be quadratic. Instead, an index of the
+answer's words finds the sentences that overlap most with a claim, and only their chunks are compared.
 
-A *claim* is a sentence of a text that is being erased or undone. An answer *repeats* it in words that its question
-lacks, or *confirms* it in the question's words (`repeats`).
+A *claim* is a sentence from a text that is being erased or undone. An answer *repeats* it using words that are not in
+its question, or *confirms* it using the question's words (see `repeats`).
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ _CHUNKS_PER_CLAIM = 2
 
 
 class ChunkIndex:
-    """The first sentences that have each word of an answer, and the first chunk that has each figure."""
+    """Indexes the first sentences that contain each word of an answer, and the first chunk with each number."""
 
     def __init__(self, chunks: Sequence[ParsedAnswer]) -> None:
         self._language = chunks[0].language
         self._question_words = chunks[0].question.words
         self._sentences = [(chunk, sentence.words) for chunk in chunks for sentence in chunk.sentences]
-        # Reversed, so that the first chunk with a figure overwrites the later ones.
+        # Iterate in reverse, so that the first chunk with a number overwrites later ones.
         self._chunks_by_figure = {figure: chunk for chunk in reversed(chunks) for figure in chunk.own_figures}
 
         self._places: dict[str, list[int]] = defaultdict(list)
-        """By word, the indexes in `_sentences` of the first sentences that have it."""
+        """For each word, the indexes in `_sentences` of the first sentences that contain it."""
         for place, (_, words) in enumerate(self._sentences):
             for word in words:
                 if len(self._places[word]) < SENTENCES_PER_WORD:
                     self._places[word].append(place)
 
     def choose_chunks(self, claim: Claim, word_counts: WordCounts) -> list[ParsedAnswer]:
-        """Return the chunks that most likely repeat a claim, confirm it, or have one of its wrong figures."""
+        """Return the chunks most likely to repeat a claim, confirm it, or contain one of its wrong numbers."""
         repeating = self._rank_chunks(claim, claim.words - self._question_words, word_counts)
         confirming = self._rank_chunks(claim, claim.predicate & self._question_words, word_counts)
         figures = sorted(claim.figures & self._chunks_by_figure.keys())
@@ -46,7 +46,7 @@ class ChunkIndex:
         return list(dict.fromkeys([*repeating[:_CHUNKS_PER_CLAIM], *confirming[:1], *with_figure]))
 
     def _rank_chunks(self, claim: Claim, words: AbstractSet[str], word_counts: WordCounts) -> list[ParsedAnswer]:
-        """Return the chunks that have some of the words, by the weight of those in their best sentence."""
+        """Return the chunks that contain any of the words, ranked by the weight of the words in their best sentence."""
         weights = {
             word: max(0.0, word_counts.measure_rarity(word, self._language) - claim.common_rarity)
             for word in words
@@ -55,7 +55,7 @@ class ChunkIndex:
         shared_words = frozenset(weights)
 
         def weigh_sentence(place: int) -> tuple[bool, float]:
-            """Return a sort key: sentences with all required words rank highest, then those that share most."""
+            """Return a sort key that ranks sentences with all required words first, and then by overlap."""
             _, sentence = self._sentences[place]
             return claim.required_words <= sentence, math.fsum(map(weights.__getitem__, shared_words & sentence))
 

@@ -1,7 +1,7 @@
-"""How rare a word is, in its language and for one person. A rarity of 4 means once in 10,000 words.
+"""Measure how rare a word is, in its language and for one user. A rarity of 4 means once in 10,000 words.
 
-The frequencies are those of the package wordfreq. Its lists are read without its tokenizers, which need native
-libraries for Chinese, Japanese and Korean. A language's list is read when a text in that language first needs it.
+Frequencies come from the wordfreq package. We read its lists directly, because its tokenizers need native libraries for
+Chinese, Japanese and Korean. Each language's list is loaded on first use.
 """
 
 from __future__ import annotations
@@ -19,28 +19,28 @@ from mnemolog.projections.words.content_words import find_content_words, split_p
 from mnemolog.projections.words.splitting import is_unspaced
 
 _UNLISTED_RARITY = 5.75
-"""The rarity of a word that its language's list lacks."""
+"""The rarity of a word that is not in its language's list."""
 _MAX_LISTED_RARITY = 5.0
-"""A rarer word counts as unlisted, so that fewer one-word echoes, such as "poker", are missed in long answers."""
+"""Rarer words are treated as unlisted, so that fewer one-word echoes such as "poker" are missed in long answers."""
 _MAX_READ_RARITY = 5.5
-"""Lists are read further, because the frequencies of a word's forms add up."""
+"""Lists are read beyond that limit, because the frequencies of a word's forms are added together."""
 _MAX_RARITY = 10.0
 _LETTER_RARITY = 3.0
 _YEAR_RARITY = 3.5
 _YEAR = re.compile(r"(?:19|20)\d\d")
 _UNLISTED_ALPHABET = re.compile("[\u0e00-\u17ff]")
-"""Thai, Lao, Burmese and Khmer have no spaces and no list. Their character pairs count as common as letters."""
+"""Thai, Lao, Burmese and Khmer have no spaces or word list, so their character pairs are rated like single letters."""
 _FREE_MENTIONS = 2
-"""The mentions of a word that are ignored: a claim that was made and confirmed once is not yet common."""
+"""The number of mentions to ignore, because a claim that was stated and confirmed once is not yet common."""
 _ASSUMED_WORDS = 3_000
 """A prior that is added to a history's word count, so that a short history has little effect."""
 _MARKER_WORDS = 200
-"""How many of a language's commonest words are used to detect it."""
+"""How many of a language's most common words are used to detect it."""
 _SAMPLED_CHARACTERS = 2_000
 
 
 class WordCounts:
-    """How often a person's messages have each word. The words of their project, or their town, are common there."""
+    """How often each word appears in a user's messages. Words such as their project or town are common there."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
@@ -52,13 +52,16 @@ class WordCounts:
         self._count_words(find_content_words(text))
 
     def add_later(self, text: str, conversation: str) -> None:
-        """Count a message that may ask about the claim: its words once in a conversation, and no numbers."""
+        """Count a message that may ask about the claim.
+
+        Each word counts once per conversation, and numbers are ignored.
+        """
         words = {word for word in find_content_words(text) if word.isalpha()} - self._later_words[conversation]
         self._later_words[conversation] |= words
         self._count_words(words)
 
     def measure_rarity(self, word: str, language: str) -> float:
-        """Return a content word's rarity in a language, or in these messages if that is lower."""
+        """Return a content word's rarity in a language or in these messages, whichever is lower."""
         rarity = measure_general_rarity(word, language)
         mentions = self._counts[word] - _FREE_MENTIONS
         return min(rarity, math.log10(self._total / mentions)) if mentions > 0 else rarity
@@ -69,18 +72,18 @@ class WordCounts:
 
 
 def detect_language(texts: Iterable[str]) -> str:
-    """Return the language whose commonest words the texts have most; English if they have none."""
+    """Detect the texts' language from their most common words, defaulting to English."""
     return elect_language(find_markers(texts))
 
 
 def find_markers(texts: Iterable[str]) -> set[str]:
-    """Return the words at the start of the texts that are among the commonest of any language."""
+    """Return the words near the start of the texts that are among the most common in any language."""
     markers = _load_markers()
     return {word for text in texts for word in split_plain(text[:_SAMPLED_CHARACTERS]) if word in markers}
 
 
 def elect_language(markers: set[str]) -> str:
-    """Return the language in which these words of `find_markers` weigh most; English if there are none."""
+    """Return the language that best matches the words from `find_markers`, defaulting to English."""
     votes = defaultdict(float, en=0.0)
     for word in sorted(markers):
         for language, rarity in _load_markers()[word].items():
@@ -89,9 +92,9 @@ def elect_language(markers: set[str]) -> str:
 
 
 def measure_general_rarity(word: str, language: str) -> float:
-    """Return a content word's rarity in a language, whoever uses it.
+    """Return a content word's general rarity in a language.
 
-    The lists are read without numbers, so a word with digits is rated by its length: "47" gets 4.5, and "40" gets 3.5.
+    Numbers are not loaded from the lists, so words with digits are rated by length: "47" gets 4.5, and "40" gets 3.5.
     """
     if word.isdigit():  # Years and round numbers are common.
         round_digits = len(word) - len(word.rstrip("0") or "0")
@@ -109,23 +112,23 @@ def measure_general_rarity(word: str, language: str) -> float:
         language = "zh"
         word = word.translate(_load_simplified_characters())
     rarities = _load_rarities(language)
-    # Two common characters also meet by chance, at the border of two words.
+    # Two common characters can also be adjacent by chance, at a word boundary.
     by_chance = sum(rarities.get(character, _UNLISTED_RARITY) for character in word) - len(word) + 1
     return min(rarities.get(word, _UNLISTED_RARITY), by_chance)
 
 
 def get_listed_rarity(word: str, language: str) -> float | None:
-    """Return a content word's rarity in a language's list, or None if the list lacks the word."""
+    """Return a content word's rarity in a language's list, or None if it is not listed."""
     return _load_rarities(language).get(word)
 
 
 def is_commonest(word: str, language: str) -> bool:
-    """Tell whether a folded word is among the commonest words of a language."""
+    """Return whether a folded word is among the most common in a language."""
     return language in _load_markers().get(word, ())
 
 
 def list_commonest_words() -> list[str]:
-    """Return the commonest words of all languages that have a frequency list."""
+    """Return the most common words of every language that has a frequency list."""
     return list(_load_markers())
 
 
@@ -143,7 +146,7 @@ def _load_rarities(language: str) -> dict[str, float]:
 
 @cache
 def _load_markers() -> dict[str, dict[str, float]]:
-    """Return the commonest words of all languages, each with its rarity by language."""
+    """Return the most common words of all languages, each with its rarity by language."""
     markers: dict[str, dict[str, float]] = defaultdict(dict)
     for language in sorted(_find_lists()):
         for entry, rarity in islice(_read_list(language), _MARKER_WORDS):
@@ -154,7 +157,7 @@ def _load_markers() -> dict[str, dict[str, float]]:
 
 @cache
 def _load_simplified_characters() -> dict[int, str]:
-    """Return the table from traditional to simplified characters, in which the Chinese list is written."""
+    """Return the mapping from traditional characters to the simplified ones that the Chinese list uses."""
     import msgpack
 
     with gzip.open(Path(_find_lists()["zh"]).with_name("_chinese_mapping.msgpack.gz")) as file:
@@ -169,9 +172,9 @@ def _find_lists() -> dict[str, str]:
 
 
 def _read_list(language: str) -> Iterator[tuple[str, float]]:
-    """Yield a language's words with their rarities, commonest first. Only as much is unpacked as is asked for.
+    """Lazily yield a language's words with their rarities, most common first.
 
-    The format is that of `wordfreq.read_cBpack`: a header, then a list of words for each hundredth of rarity.
+    This is the format of `wordfreq.read_cBpack`: a header, followed by a list of words for each 0.01 of rarity.
     """
     import msgpack
 

@@ -1,14 +1,14 @@
-"""Find the readers of a source: the messages whose writers have seen it, or may have.
+"""Find the *readers* of a source: the messages whose writers saw it, or may have seen it.
 
-1. The turns that were given the source: the answer that records this, and the turn's steps.
-2. All later messages of the source's conversation, because no record says how much history a prompt had.
-3. The messages that an erased echo may have reached: later turns that were given something now erased, and the messages
-   after a question whose regenerated answer was given the source.
-4. The results of tools that have the source's id, as the hits of a search do in any format.
+1. Turns that were given the source, including both the answer that records it and the turn's steps.
+2. All later messages in the source's conversation, because we don't record how much history a prompt had.
+3. Messages that an erased echo may have reached: later turns that were given something now erased, and messages after a
+   question whose regenerated answer was given the source.
+4. Tool results that contain the source's id, as search results do in any format.
 
 A *source* is a memory or message that is being undone or erased, and its *claims* are its sentences. An *echo* is a
-message that repeats a claim. The margins `OWN_TURN`, `NEAR` and `DISTANT` say how high a match must score at that
-distance from the source (`comparison.py`).
+message that repeats a claim. The margins `OWN_TURN`, `NEAR` and `DISTANT` set the score that a match needs at each
+distance from the source (see `comparison.py`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mnemolog.service.ports import Ports
 MESSAGE_VERSION = 1
 """Messages are immutable, so this is their only version."""
 _PLAIN_TURN_ROWS = 3
-"""The size of a turn's first page. Most turns have no steps, so it already reaches the next question."""
+"""The size of a turn's first page. Most turns have no steps, so this is enough to reach the next question."""
 _MILLISECOND = 1_000  # in µs; an id's timestamp is rounded down to this
 ALL_TIMES = range(1 << 62)
 
@@ -47,7 +47,7 @@ class Source(NamedTuple):
 class Reading(NamedTuple):
     """A message, the `claims` to compare it with at each margin, and the sources that it records as given.
 
-    `copied` are the claims of the hits that a tool has returned. They need no comparison.
+    `copied` contains the claims of search hits that a tool returned, which don't need to be compared.
     """
 
     row: MessageRow
@@ -62,14 +62,14 @@ class _TurnKey(NamedTuple):
 
 
 class _Orphan(NamedTuple):
-    """An answer that was given texts which are now erased. The newest of them was written by `written_at` (µs)."""
+    """An answer that was given texts that are now erased. The newest was written no later than `written_at` (µs)."""
 
     answer: MessageRow
     written_at: int
 
 
 class _Start(NamedTuple):
-    """A message after which a conversation may repeat claims. If not `has_said`, a lost answer said them."""
+    """A message after which a conversation may repeat claims. If `has_said` is false, a lost answer stated them."""
 
     row: MessageRow
     claims: AbstractSet[Claim]
@@ -78,7 +78,7 @@ class _Start(NamedTuple):
 
 @dataclass(slots=True)
 class _History:
-    """The claims seen so far in a pass over a conversation: by turn, and those to compare at any distance."""
+    """The claims seen so far while scanning a conversation, by turn, and those to compare at any distance."""
 
     by_turn: dict[int, set[Claim]] = field(default_factory=dict)
     distant: set[Claim] = field(default_factory=set)
@@ -102,7 +102,7 @@ class _History:
             self._turns_by_question.setdefault(row["question"], self.turn)
 
     def list_seen(self, row: MessageRow) -> dict[Margins, AbstractSet[Claim]]:
-        """Return the claims before a message, by margin. A regenerated answer is in its question's turn."""
+        """Return the claims that precede a message, by margin. A regenerated answer belongs to its question's turn."""
         # A question from before this pass gets the turn -1, which leaves only the distant claims.
         turn = self._turns_by_question.get(row["question"], -1) if "question" in row else self.turn
         near = set[Claim]().union(*(self.by_turn.get(earlier, ()) for earlier in range(turn - NEAR_TURNS, turn)))
@@ -116,7 +116,7 @@ class _History:
 async def iterate_given(
     ports: Ports, tenant: str, row_filter: Filter, versions: Container[int], period: range
 ) -> AsyncGenerator[tuple[MessageRow, list[int]]]:
-    """Yield the messages of a period that record `row_filter.given` in any of these versions, each with those."""
+    """Yield the messages in a period that were given `row_filter.given`, each with its matching `versions`."""
     async for row in iterate_rows(ports.queries.messages, tenant, row_filter, PageEnd(period.start, "")):
         await asyncio.sleep(0)
         if row["created"] >= period.stop:
@@ -127,7 +127,7 @@ async def iterate_given(
 
 
 class Readers:
-    """Finds the readers for one plan. With `reader`, a person's name, other people's messages are left out.
+    """Finds the readers for one plan. If `reader` names a user, other users' messages are excluded.
 
     `get_repeated` returns the claims that a message was found to repeat, so that a single pass can follow a chain
     of echoes within a conversation.
@@ -146,12 +146,12 @@ class Readers:
         self._turns: dict[_TurnKey, list[MessageRow]] = {}
         """The replies of each turn that was given a source."""
         self._followed: dict[str, set[Claim]] = defaultdict(set)
-        """The claims of each message that were already looked for in the messages after it."""
+        """For each message, the claims that were already searched for in later messages."""
         self._compared_since: dict[Filter, dict[Claim, int]] = defaultdict(dict)
         """For each conversation and claim, the timestamp from which all messages were compared with the claim."""
 
     async def find(self, sources: Collection[Source], period: range) -> AsyncGenerator[Reading]:
-        """Yield the readers of the sources, some more than once. `period` limits the turns that were given them."""
+        """Yield the sources' readers, possibly with duplicates. `period` limits the turns that were given them."""
         # 1. The turns that were given a source.
         given = await self._list_given(sources, period)
         async for reading in self._add_steps(given):
@@ -166,12 +166,12 @@ class Readers:
             # 3. The turns that an erased echo may have reached.
             async for reading in self._add_steps(await self._list_orphans(user, originals)):
                 yield reading
-            # 4. The results of tools that name a source.
+            # 4. Tool results that mention a source's id.
             async for reading in self._add_steps(await self._list_naming_results(user, originals, period)):
                 yield reading
 
     async def read_question(self, message: MessageRow) -> MessageRow | None:
-        """Return the question that a message names, or else the person's last message before it."""
+        """Return the question that a message references, or else the user's last message before it."""
         if message["id"] not in self._questions:
             named = await self._ports.provenance.read_messages(self._tenant, filter(None, [message.get("question")]))
             # A publisher can put any id into `question`, so check it.
@@ -185,17 +185,17 @@ class Readers:
         return [row for turn in self._turns.values() for row in turn]
 
     async def _find_starts(self, sources: Collection[Source], given: Sequence[Reading]) -> dict[Filter, list[_Start]]:
-        """Return, by conversation, the messages after which the history of a prompt may have had a claim."""
+        """Return, by conversation, the messages after which a prompt's history may have contained a claim."""
         starts: dict[Filter, list[_Start]] = defaultdict(list)
 
-        # The answer that a regeneration has replaced is gone, but it may have been an echo.
+        # An answer that was replaced by a regeneration is gone, but it may have been an echo.
         for reading in given:
             claims = reading.claims[NEAR]
             if reading.row.get("regenerated") and claims and (question := await self.read_question(reading.row)):
                 starts[make_filter(reading.row)].append(_Start(question, claims, has_said=False))
 
         for source in sources:
-            if "role" not in source.row:  # A memory is in no history.
+            if "role" not in source.row:  # Memories are not part of a chat's history.
                 continue
             message = cast("MessageRow", source.row)
             claims = source.claims[MESSAGE_VERSION]
@@ -221,7 +221,7 @@ class Readers:
         return [Reading(row, {NEAR: claims[key]}, given_ids[key], copied[key]) for key, row in rows.items()]
 
     async def _list_naming_results(self, user: str, sources: Collection[Source], period: range) -> list[Reading]:
-        """Return a person's results that have a source's id, but do not record it. A framework may store a `repr`."""
+        """Return a user's tool results that contain a source's id without recording it, such as a stored `repr`."""
         by_id = {source.row["id"]: source for source in sources}
         after = PageEnd(max(period.start, min(source.row["created"] for source in sources)), "")
         readings = []
@@ -238,7 +238,7 @@ class Readers:
         return readings
 
     async def _add_steps(self, readings: Sequence[Reading]) -> AsyncIterator[Reading]:
-        """Yield readings, and then the other messages of their turns, which had the same context."""
+        """Yield the readings, followed by the other messages in their turns, which had the same context."""
         # Each of these readings has its claims under a single margin.
         compared = {reading.row["id"]: next(iter(reading.claims.values())) for reading in readings}
         any_message: dict[_TurnKey, MessageRow] = {}
@@ -260,13 +260,13 @@ class Readers:
                 yield Reading(row, {DISTANT: not_compared})
 
     async def _identify_turn(self, reply: MessageRow) -> _TurnKey:
-        """Return a reply's turn. The question that the reply names counts, even if that is erased."""
+        """Return a reply's turn, using the question that it references even if that was erased."""
         question = await self.read_question(reply)
         found_id = question["id"] if question else None
         return _TurnKey(make_filter(reply), reply.get("question", found_id))
 
     async def _read_turn(self, member: MessageRow, question_id: str | None) -> list[MessageRow]:
-        """Return the steps and answers of a message's turn, up to the next question after that message."""
+        """Return the steps and answers in a message's turn, up to the next question after that message."""
         question = await self.read_question(member)
         last_question_id = question["id"] if question else None
         after = PageEnd(question["created"], question["id"]) if question else None
@@ -290,7 +290,7 @@ class Readers:
             count = ROWS_AT_ONCE
 
     async def _find_later(self, conversation: Filter, starts: Sequence[_Start]) -> AsyncIterator[Reading]:
-        """Yield the messages that follow the starts in one conversation, skipping comparisons of earlier passes."""
+        """Yield the messages after the starts in one conversation, skipping comparisons made in earlier passes."""
         starts_by_id: dict[str, list[_Start]] = defaultdict(list)
         for start in starts:
             starts_by_id[start.row["id"]].append(start)
@@ -313,11 +313,11 @@ class Readers:
 
             for start in starts_by_id.pop(row["id"], ()):
                 self._follow_claims(conversation, history, start._replace(row=row))
-            # By now the caller has compared the message. If it is an echo, it passes those claims on.
+            # The caller has now compared the message. If it is an echo, it passes on the claims that it repeats.
             self._follow_claims(conversation, history, _Start(row, self._get_repeated(row["id"])))
 
     def _follow_claims(self, conversation: Filter, history: _History, start: _Start) -> None:
-        """Add a message's claims to the history of a pass, except those that an earlier pass has covered."""
+        """Add a message's claims to this pass's history, unless an earlier pass covered them."""
         row = start.row
         if start.has_said and (new_claims := start.claims - self._followed[row["id"]]):
             self._followed[row["id"]] |= new_claims
@@ -330,7 +330,7 @@ class Readers:
                 history.distant.add(claim)
 
     async def _list_orphans(self, user: str, sources: Collection[Source]) -> list[Reading]:
-        """Return a person's answers that were given something now erased, each with the claims older than that."""
+        """Return a user's answers that were given something now erased, each with the claims that predate it."""
         orphans = await self._find_orphans(user, since=min(source.row["created"] for source in sources))
 
         # The later the erased text was written, the more sources it may have repeated.
@@ -347,7 +347,7 @@ class Readers:
         return readings
 
     async def _find_orphans(self, user: str, since: int) -> list[_Orphan]:
-        """Return a person's answers that were given a text which was written since a timestamp, and is now erased."""
+        """Return a user's answers that were given a now-erased text that was written after `since`."""
         orphans = []
         is_erased: dict[str, bool] = {}  # a cache, by id
         row_filter = Filter(invoker=user, role="ASSISTANT")
@@ -383,7 +383,7 @@ def _group_originals(sources: Collection[Source]) -> dict[str, list[Source]]:
 
 
 def _date_given(answer: MessageRow) -> dict[str, int]:
-    """Return the latest possible timestamp (µs) of each given text. An id reveals only that of version 1."""
+    """Return the latest possible timestamp (µs) of each given text. An id only reveals the time of version 1."""
     return {
         given["id"]: time_in(given["id"]) + _MILLISECOND if given["version"] == 1 else answer["created"]
         for given in answer.get("given", ())

@@ -1,14 +1,14 @@
-"""Detect whether an answer repeats a claim: whether a sentence shares words with it that are too rare for chance.
+"""Detect whether an answer repeats a claim, by looking for shared words that are too rare to be chance.
 
-Each shared word counts by its rarity above that of the commonest words. Two adjacent words count more, and so does a
-large share of the claim. Longer texts have more chances to share a word, so the logarithms of both lengths are
+Each shared word is weighted by how much rarer it is than common words. Adjacent words score more, as does covering a
+large part of the claim. Longer texts are more likely to share a word by chance, so the logarithms of both lengths are
 subtracted.
 
-The words of the answer's question prove nothing alone. But an answer can *confirm* a claim in those very words, as
-in "No, you are not allergic to peanuts". Then the words that all three have must be most of what they say. That is
-measured by rarity, so "by the way" or another form of "to be" hardly matters, in any language.
+Words from the answer's question prove nothing on their own, but an answer can *confirm* a claim using them, as in "No,
+you are not allergic to peanuts". In that case, the words shared by the claim, question and answer must make up most of
+each. This is weighted by rarity, so filler such as "by the way" barely matters in any language.
 
-In a language or script without a list of frequencies, shared words and numbers make an echo only possible, unless the
+In a language or script without a frequency list, shared words and numbers only indicate a possible echo, unless the
 claim is repeated literally.
 """
 
@@ -27,38 +27,38 @@ from mnemolog.service.echoes.unlisted import LanguageFit, Sentence, guess_weight
 
 _ECHO_SCORE = 0.6
 _POSSIBLE_SCORE = -1.0
-"""The scores from which a match is an echo, and from which it is reported at all. Scores are decimal logarithms."""
+"""The minimum scores for an echo, and for a match to be reported at all. Scores are base-10 logarithms."""
 _NEIGHBOURS_SCORE = 1.0
-"""The bonus of a sentence that has two of a claim's words next to each other, as the claim does."""
+"""The bonus for a sentence in which two words are adjacent, as they are in the claim."""
 _COVERAGE_SCORE = 0.5
-"""The bonus of a sentence with all of a claim's words. A sentence with some of them gets a proportional share."""
+"""The bonus for a sentence that contains all of a claim's words. Partial coverage gets a proportional share."""
 _PAIR_SIZE = 0.7
 """The size of a character pair, relative to a word. Pairs overlap, so a text has more pairs than words."""
 _COMMON_RARITY = 2.5
 _STOCK_RARITY = 2.75
-"""An assistant has stock phrases, such as "All tests pass". So its words count less, and adjacency not at all."""
+"""Assistants use stock phrases such as "All tests pass", so their words count less, and adjacency is ignored."""
 _EVERYDAY_WEIGHT = 1.0
-"""Shared words must weigh more than this for a possible echo: "cancer" does, and "go" or "1" does not."""
+"""The weight that shared words must exceed for a possible echo. "cancer" does, but "go" and "1" do not."""
 _CONFIRMED_SHARE = 0.7
 _ASKED_SHARE = 0.8
 _ANSWERED_SHARE = 0.6
-"""The shares from which words count as most of the claim, of the question, and of the answer's sentence."""
+"""The fractions that count as most of the claim, the question and the answer's sentence."""
 _LEAST_SHARE = 0.3
-"""An answer with a smaller share of a claim is about something else: "True." does not confirm "debug = True"."""
+"""An answer that covers less of a claim is about something else. "True." does not confirm "debug = True"."""
 _MAX_SHARE_WEIGHT = 3.25
 """The cap on a word's weight in a share, so that a long number counts no more than a rare name."""
 _QUESTION_SAMPLE = 300
-"""How many characters of the question help to judge whether a language's word list fits."""
+"""How many characters of the question are used to check whether a language's word list applies."""
 _CLOSING_SENTENCES = 3
-"""How many of an answer's last sentences may belong to a closing formula."""
+"""How many of an answer's last sentences can be part of a sign-off."""
 _FORMULA_WORDS = 3
-"""Two answers that share this many words only at their ends may just close alike: "Don't hesitate to reach out"."""
+"""This many words shared only at the end may just be a common sign-off, such as "Don't hesitate to reach out"."""
 _QUOTE_SCORE = 2.0
-"""The score of a literal repetition in a language without a list. It is an echo at every margin."""
+"""The score for a literal repetition in a language without a word list. It counts as an echo at every margin."""
 _QUOTABLE_TEXT, _QUOTABLE_SENTENCE, _QUOTABLE_STOCK = 8, 20, 60
-"""The minimum length of such a repetition: of a person's whole text, of a person's sentence, and of an assistant's."""
+"""The minimum length of a literal repetition, for a user's text, a user's sentence and an assistant's sentence."""
 SENTENCES_PER_WORD = 20
-"""The most sentences compared per word. Without a limit, two long texts would take quadratic time."""
+"""The maximum number of sentences to compare per word, which avoids quadratic time for two long texts."""
 
 
 class Claim(NamedTuple):
@@ -71,24 +71,24 @@ class Claim(NamedTuple):
     size: float
     """The length whose logarithm is subtracted from a score."""
     common_rarity: float
-    """Only a word's rarity above this counts."""
+    """The baseline rarity. Only rarity above this level counts."""
     neighbours: frozenset[tuple[str, str]] = frozenset()
     """The pairs of adjacent words."""
     predicate: frozenset[str] = frozenset()
-    """The words that can confirm the claim. A question and an assistant's sentence have none."""
+    """The words that can confirm the claim. This is empty for questions and assistant sentences."""
     closing_words: frozenset[str] = frozenset()
-    """The words that may be an assistant's closing formula: only at the message's end, and no names or numbers."""
+    """Words that may be part of an assistant's sign-off. They appear only at the end, and are not names or numbers."""
     required_words: frozenset[str] = frozenset()
-    """Only a sentence with all of these can repeat the claim."""
+    """A sentence must contain all of these words to repeat the claim."""
     figures: frozenset[str] = frozenset()
-    """If there are any, they replace `required_words`, and a sentence needs one of them."""
+    """If set, a sentence must contain one of these numbers instead of the `required_words`."""
 
 
 class Match(NamedTuple):
-    """The `words` that an answer shares with a claim. The higher the `score`, the less likely that is chance.
+    """The `words` that an answer shares with a claim. A higher `score` means that they are less likely to be chance.
 
-    The score has to exceed the usual thresholds by the `margin`. A match that `lacks_list` is close only by words
-    whose rarity is unknown, and is never an echo.
+    The score must exceed the usual thresholds by `margin`. A match with `lacks_list` relies on words of unknown rarity,
+    and is never an echo.
     """
 
     score: float
@@ -105,7 +105,7 @@ class Match(NamedTuple):
 
 
 class CurrentText(NamedTuple):
-    """A text that still holds, such as the corrected version of a memory."""
+    """A text that is still true, such as the corrected version of a memory."""
 
     sentences: Container[str] = ()
     words: frozenset[str] = frozenset()
@@ -113,20 +113,20 @@ class CurrentText(NamedTuple):
 
 
 def parse_current_text(text: str) -> CurrentText:
-    """Split a text that still holds into its sentences, words and figures."""
+    """Split a current text into its sentences, words and numbers."""
     sentences = _read_sentences(text)
     return CurrentText(sentences.keys(), frozenset().union(*sentences.values()), frozenset(find_figures(text)))
 
 
 def list_claims(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Claim]:
-    """Return all that `iterate_claims` yields."""
+    """Return the results of `iterate_claims` as a list."""
     return list(iterate_claims(text, parse_current_text(current_text), by_assistant=by_assistant))
 
 
 def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = False) -> Iterator[Claim]:
-    """Yield the claims of a memory or message. A person's sentences are sized separately, an assistant's together.
+    """Yield the claims in a memory or message. User sentences are sized individually, and assistant ones together.
 
-    The sentences of the `current` text are skipped, and its words are no evidence by themselves.
+    Sentences that are in the `current` text are skipped, and its words are not evidence on their own.
     """
     if by_assistant:
         sentences = _read_sentences(text)
@@ -142,7 +142,7 @@ def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = Fals
         if sentence in current.sentences:
             continue
 
-        is_whole = len(sentence) + 1 >= length  # Some full stops are no part of their sentence.
+        is_whole = len(sentence) + 1 >= length  # Some full stops are not part of their sentence.
         claim = Claim(
             sentence,
             len(sentence) >= (_QUOTABLE_TEXT if is_whole else _QUOTABLE_SENTENCE),
@@ -156,9 +156,9 @@ def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = Fals
 
 
 def _narrow_claim(claim: Claim, current: CurrentText) -> Iterator[Claim]:
-    """Yield the ways to repeat the wrong part of a claim: by its words alone, or by all of them in their context.
+    """Yield two claims for the wrong part of a claim: its words alone, and all of them in their original context.
 
-    The first finds "It is 410." The second finds a common figure such as 8, which proves nothing alone.
+    The first matches "It is 410." The second matches a common number such as 8, which proves nothing on its own.
     """
     if claim.words.isdisjoint(current.words):
         yield claim
@@ -176,7 +176,7 @@ def _narrow_claim(claim: Claim, current: CurrentText) -> Iterator[Claim]:
 
 
 class ParsedQuestion:
-    """The words that an answer may have from elsewhere: those of its question, and those of the person's `name`."""
+    """Words that an answer may have taken from elsewhere: its question, and the user's `name`."""
 
     def __init__(self, text: str, name: str) -> None:
         self.text = text
@@ -185,12 +185,12 @@ class ParsedQuestion:
 
     @cached_property
     def figures(self) -> set[str]:
-        """The numbers of the question."""
+        """The numbers in the question."""
         return find_figures(self.text)
 
     @cached_property
     def sentences(self) -> dict[str, list[frozenset[str]]]:
-        """The words of each sentence of the question, by word."""
+        """Maps each word to the word sets of the question's sentences that contain it."""
         sentences = defaultdict(list)
         for words in _read_sentences(self.text).values():
             question_words = words - self.name_words
@@ -200,7 +200,7 @@ class ParsedQuestion:
 
 
 class ParsedAnswer:
-    """The sentences of an answer to a `question` of the person `name`. The chunks of an answer share one question."""
+    """The sentences of an answer to a `question` from the user `name`. An answer's chunks share one question."""
 
     def __init__(self, text: str, question: str | ParsedQuestion, name: str = "") -> None:
         self.text = text
@@ -209,14 +209,14 @@ class ParsedAnswer:
 
         self.sentences = [Sentence(sentence, words) for sentence, words in _iterate_sentences(text)]
         self._places: dict[str, list[int]] = {}
-        """By word, the indexes in `sentences` of those that have it. Such an index is called a `place` below."""
+        """For each word, the indexes of the `sentences` that contain it. These indexes are called `place` below."""
         for place, sentence in enumerate(self.sentences):
             for word in sentence.words:
                 self._places.setdefault(word, []).append(place)
 
         self._words = frozenset(self._places)
         self._own_words = self._words - self.question.words - self._name_words
-        """The words that can be evidence: the answer has them neither from its question nor from the user's name."""
+        """The words that count as evidence, because they are not from the question or the user's name."""
         self._size = _measure_size(self._own_words)
 
         # Caches, since one answer is compared with many claims.
@@ -226,7 +226,7 @@ class ParsedAnswer:
         self._top_rarities: dict[frozenset[str], float] = {}
 
     def shares_words(self, claims: Iterable[Claim]) -> bool:
-        """Return whether the answer shares any word with the claims: a cheap check that needs no frequencies."""
+        """Return whether the answer shares any word with the claims. This is a cheap check without word frequencies."""
         return any(claim.figures or not self._words.isdisjoint(claim.words) for claim in claims)
 
     def find_matches(
@@ -234,10 +234,10 @@ class ParsedAnswer:
     ) -> Iterator[Match]:
         """Yield a match for each sentence of the answer that possibly repeats a claim, and each confirmation.
 
-        If the text is one of several `chunks` of an answer, the length of the others counts, too.
+        If the text is one of several `chunks` of an answer, the length of the others also counts.
 
-        A `margin` raises the thresholds, as for an answer that comes long after the claim. With one, near misses of a
-        confirmation and lone figures are not reported.
+        A `margin` raises the thresholds, for example for an answer long after the claim. It also suppresses near-miss
+        confirmations and isolated numbers.
         """
         for claim in claims:
             source = Sentence(claim.sentence, claim.words)
@@ -251,10 +251,10 @@ class ParsedAnswer:
                     yield match._replace(margin=margin, lacks_list=lacks_list)
 
             if not margin and (figures := self._find_own_figures(claim)):
-                yield Match(_POSSIBLE_SCORE, claim, figures)  # As in "25mg", a figure may be no word of its own.
+                yield Match(_POSSIBLE_SCORE, claim, figures)  # A number can be part of a word, as in "25mg".
 
     def has_rarest_word(self, claim: Claim) -> bool:
-        """Return whether the text has a claim's rarest word, and so does more than ask about the claim."""
+        """Return whether the text contains a claim's rarest word, and so is not just asking about the claim."""
         shared = claim.words & self._words
         return bool(shared) and self._find_top_rarity(shared) == self._find_top_rarity(claim.words)
 
@@ -265,7 +265,7 @@ class ParsedAnswer:
 
     @cached_property
     def own_figures(self) -> set[str]:
-        """The figures of several digits that the answer has not taken from its question."""
+        """The multi-digit numbers in the answer that are not in its question."""
         return {figure for figure in find_figures(self.text) - self.question.figures if len(figure) > 1}
 
     @cached_property
@@ -281,7 +281,7 @@ class ParsedAnswer:
         return _find_closing_start(sentence.words for sentence in self.sentences)
 
     def _score_sentences(self, claim: Claim, source: Sentence, word_counts: WordCounts, chunks: int) -> Iterator[Match]:
-        """Yield the matches by the answer's own words. `source` is the claim's sentence."""
+        """Yield the matches based on the answer's own words. `source` is the claim's sentence."""
         matches = self._weigh_sentences(claim, word_counts, self.language, chunks)
         if matches and (language := self._choose_language(source)) != self.language:
             matches = self._weigh_sentences(claim, word_counts, language, chunks)
@@ -323,11 +323,11 @@ class ParsedAnswer:
         score = weight - math.log10(claim.size * self._size * chunks)
         score += _COVERAGE_SCORE * len(claim.words & self.sentences[place].words) / len(claim.words)
 
-        # Finding adjacent words takes time, so it is skipped if the bonus could not make a match.
+        # Skip the slow check for adjacent words if the bonus could not produce a match.
         if score + _NEIGHBOURS_SCORE >= _POSSIBLE_SCORE and self._has_neighbours(place, claim, words):
             score += _NEIGHBOURS_SCORE
 
-        # A shared closing formula can make an echo possible, but no more than that.
+        # A shared sign-off can only indicate a possible echo.
         formula = words & claim.closing_words
         if len(formula) >= _FORMULA_WORDS and score >= _POSSIBLE_SCORE and place >= self._closing_start:
             score = max(_POSSIBLE_SCORE, score - math.fsum(weights[word] for word in formula))
@@ -338,14 +338,14 @@ class ParsedAnswer:
     def _score_unlisted(
         self, place: int, claim: Claim, known: dict[str, float], guessed: dict[str, float], chunks: int
     ) -> Iterator[Match]:
-        """Yield the match by the words whose weights are `known`, and a near miss by the `guessed` ones, too."""
+        """Yield a match from the `known` word weights, and a near miss that also includes the `guessed` ones."""
         if known and (match := self._score_sentence(place, claim, known, chunks)):
             yield match
         if guessed and (match := self._score_sentence(place, claim, known | guessed, chunks)):
             yield match._replace(lacks_list=True)
 
     def _choose_language(self, source: Sentence) -> str:
-        """Return the answer's language. If its words do not fit that list, the claim helps to detect it."""
+        """Return the answer's language, also using the claim to detect it if the answer fits no word list."""
         if self._has_listed_language:
             return self.language
         if source.text not in self._languages:
@@ -358,7 +358,7 @@ class ParsedAnswer:
         return self._fits[language]
 
     def _find_unlisted(self, place: int, source: Sentence, words: frozenset[str]) -> frozenset[str]:
-        """Return the shared words that the rule cannot judge: all, unless the texts are in a language with a list."""
+        """Return the shared words that cannot be judged, which is all of them if the language has no word list."""
         if self.sentences[place].has_unlisted_script:
             return words
         if not self._has_listed_language:
@@ -368,7 +368,7 @@ class ParsedAnswer:
         return frozenset(word for word in words if not has_listed_script(word))
 
     def _find_confirmations(self, claim: Claim, word_counts: WordCounts) -> Iterator[tuple[int, Match]]:
-        """Yield the position and match of each sentence that says a claim in its question's words, or nearly."""
+        """Yield the position and match of each sentence that fully or nearly states a claim in the question's words."""
         predicate = claim.predicate - self._name_words
         repeated_words = predicate & self.question.words & self._words
         shared_by_place: dict[int, set[str]] = defaultdict(set)
@@ -386,12 +386,12 @@ class ParsedAnswer:
                 yield place, match
 
     def _match_partly(self, place: int, claim: Claim, predicate: frozenset[str], words: frozenset[str]) -> Match | None:
-        """Judge a sentence that has only some `words` of a predicate. Return a confirmation, a near miss, or None."""
+        """Judge a sentence with only some of a predicate's `words`. Return a confirmation, a near miss, or None."""
         share = self._measure_share(words, predicate)
         if share < _LEAST_SHARE:
             return None
 
-        # Is the claim most of what a sentence of the question asks, and most of what this sentence answers?
+        # Check whether the claim makes up most of a sentence in the question, and most of this sentence.
         rarest_word = max(sorted(words), key=self._weigh_word)
         questions = self.question.sentences.get(rarest_word, [])[:SENTENCES_PER_WORD]
         is_asked = any(self._measure_share(predicate, question) >= _ASKED_SHARE for question in questions)
@@ -401,7 +401,7 @@ class ParsedAnswer:
         if share >= _CONFIRMED_SHARE:
             confirms = is_asked or has_several
         else:
-            # Without the rarest word, an answer only names the subject: "I cannot tell you the refund account."
+            # Without the rarest word, an answer only mentions the subject: "I cannot tell you the refund account."
             has_rarest = self._find_top_rarity(words) == self._find_top_rarity(predicate)
             confirms = is_asked and is_answered and has_rarest
 
@@ -409,7 +409,7 @@ class ParsedAnswer:
         return Match(_POSSIBLE_SCORE, claim, words, confirms=confirms) if confirms or is_near_miss else None
 
     def _measure_share(self, part: frozenset[str], whole: frozenset[str]) -> float:
-        """Return the share of the weight of the words in `whole` that belongs to the words that `part` has, too."""
+        """Return the weighted fraction of the words in `whole` that are also in `part`."""
         if whole not in self._weights:
             self._weights[whole] = math.fsum(map(self._weigh_word, whole - self._name_words))
         return math.fsum(map(self._weigh_word, part & whole)) / (self._weights[whole] or 1)
@@ -426,13 +426,13 @@ class ParsedAnswer:
         return claim.figures and claim.figures & self.own_figures
 
     def _has_required_words(self, place: int, claim: Claim) -> bool:
-        """Return whether a sentence has the part of a claim that is wrong (see `_narrow_claim`)."""
+        """Return whether a sentence contains the wrong part of a claim (see `_narrow_claim`)."""
         if claim.figures:
             return not claim.figures.isdisjoint(self.sentences[place].figures)
         return claim.required_words <= self.sentences[place].words
 
     def _has_neighbours(self, place: int, claim: Claim, words: frozenset[str]) -> bool:
-        """Return whether a sentence shares a pair of adjacent words with a claim, of which one is in `words`."""
+        """Return whether a sentence shares a pair of adjacent words with a claim, at least one of them in `words`."""
         pairs = claim.neighbours and claim.neighbours & self.sentences[place].neighbours
         return any(not words.isdisjoint(pair) for pair in pairs)
 
@@ -442,7 +442,7 @@ def _read_sentences(text: str) -> dict[str, frozenset[str]]:
 
 
 def _iterate_sentences(text: str) -> Iterator[tuple[str, frozenset[str]]]:
-    """Yield the different sentences that have content words, with those words."""
+    """Yield each distinct sentence that has content words, along with those words."""
     for sentence in dict.fromkeys(split_sentences(text)):
         if words := frozenset(find_content_words(sentence)):
             yield sentence, words
@@ -454,13 +454,13 @@ def _measure_size(words: frozenset[str]) -> float:
 
 
 def _find_closing_start(sentences: Iterable[frozenset[str]]) -> int:
-    """Return the place of the first sentence that may belong to a closing formula. "Take care!" is not counted."""
+    """Return the index of the first sentence that could be part of a sign-off, ignoring very short sentences."""
     places = [place for place, words in enumerate(sentences) if len(words) >= _FORMULA_WORDS]
     return max(1, min(places[-_CLOSING_SENTENCES:], default=1))
 
 
 def _find_closing_words(sentences: Mapping[str, frozenset[str]]) -> frozenset[str]:
-    """Return the words that only the last sentences have, except for names and numbers."""
+    """Return the words that appear only in the last sentences, excluding names and numbers."""
     start = _find_closing_start(sentences.values())
     closing = list(sentences)[start:]
     # A word with a capital letter counts as a name, unless it begins its sentence.
@@ -470,7 +470,7 @@ def _find_closing_words(sentences: Mapping[str, frozenset[str]]) -> frozenset[st
 
 
 def _find_predicate(sentence: str, words: frozenset[str]) -> frozenset[str]:
-    """Return the words that confirm a sentence. Its first word may be a name, for which an answer says "you"."""
+    """Return the words that confirm a sentence. The first word may be a name, which an answer replaces with "you"."""
     # The Latin, the full-width and the Arabic question mark.
     if sentence.rstrip().endswith(("?", "\uff1f", "\u061f")):
         return frozenset()

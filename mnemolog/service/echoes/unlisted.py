@@ -1,6 +1,7 @@
 """Recognize languages and scripts without a list of word frequencies, and compare texts in them.
 
-Without a list, a rare word cannot be told from an everyday word. Length is the only hint, and too weak to erase by.
+Without a list, we cannot distinguish rare words from everyday ones. Length is the only hint, and is too weak to justify
+an erasure.
 """
 
 from __future__ import annotations
@@ -34,35 +35,35 @@ _ODDS_BY_LETTERS = {
     3: _Odds(1.25, -0.5, -1.5, -3.5),
     2: _Odds(0.5, -1.5, -1.5, -2.5),
 }
-"""By a word's least length. A short word is in a list by chance, and a long one is missing even in its own language.
+"""The odds by minimum word length. Short words appear in lists by chance, and long ones are often unlisted.
 
 The odds are rounded from counts in Django's translations and the Universal Declaration of Human Rights.
 """
 _COMMON_RARITY = 4
 """A listed word below this rarity is `common` in `_Odds`, and any other is `rare`."""
 _ENGLISH_ODDS = 3
-"""The prior for English, which is also the language of commands, identifiers and texts without a common word."""
+"""The prior for English, which is also the default for commands, identifiers and texts without common words."""
 _CLEAR_ODDS = 6
-"""The log odds from which one text alone shows its language."""
+"""The log odds at which a single text is enough to identify its language."""
 _NAME_LETTERS = 4
-"""A shared word of this length may be the name that an echo repeats, and so says nothing about the language."""
+"""A shared word of this length may be a repeated name, so it says nothing about the language."""
 _UNLISTED_SCRIPT_SHARE = 1 / 3
 """A sentence is in an unlisted script if more than this share of its letters are."""
 _SAMPLED_CHARACTERS = 1_000
 """How much of the start of a text is used to judge its language or script."""
 _LETTER_WEIGHT = 0.4
-"""The most that each letter adds to the weight of a word whose rarity is unknown."""
+"""The maximum weight per letter for a word of unknown rarity."""
 _RUN_CHARACTERS = 5
-"""In a script without spaces, two texts must share this many characters in a row, or a whole shorter run."""
+"""In a script without spaces, two texts must share this many consecutive characters, or all of a shorter run."""
 
 
 def has_listed_script(word: str) -> bool:
-    """Tell whether any list is in a word's script. Thai, Telugu and Amharic are among those that have none."""
+    """Return whether any word list uses a word's script. Thai, Telugu and Amharic have none, for example."""
     return word[0].isascii() or _name_script(word[0]) in _collect_listed_scripts()
 
 
 def is_in_unlisted_script(sentence: str) -> bool:
-    """Tell whether a sentence is written in a script without a list, and does not just quote a name in it."""
+    """Return whether a sentence is written in a script without a word list, rather than just quoting a name in it."""
     if sentence.isascii():
         return False
     words = [word for word in find_words(normalize_text(sentence[:_SAMPLED_CHARACTERS])) if not word.isdigit()]
@@ -71,7 +72,7 @@ def is_in_unlisted_script(sentence: str) -> bool:
 
 
 class LanguageFit:
-    """The evidence that a text is in a language with a list, and not in another that shares some words with it."""
+    """The evidence that a text is in a listed language, rather than in another that shares some of its words."""
 
     def __init__(self, text: str, language: str) -> None:
         self._prior = _ENGLISH_ODDS if language == "en" else 0
@@ -84,16 +85,16 @@ class LanguageFit:
                 self._odds[content_word or word] = _weigh_word(word, content_word, language)
 
     def is_clear(self, shared_words: Container[str] = ()) -> bool:
-        """Tell whether the text alone shows that it is in the language."""
+        """Return whether the text is enough to show that it is in this language."""
         return self._add_odds(self._odds, shared_words) >= _CLEAR_ODDS
 
     def is_likely_with(self, other: LanguageFit, shared_words: Container[str]) -> bool:
-        """Tell whether either of two texts is clearly in the language, or both together are more likely than not."""
+        """Return whether either of two texts is clearly in the language, or both together are more likely than not."""
         is_likely = self._add_odds(self._odds | other._odds, shared_words) >= 0
         return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
 
     def _add_odds(self, odds_by_word: Mapping[str, float], shared_words: Container[str]) -> float:
-        """Return the prior plus the words' log odds. A shared word that may be a name never counts against."""
+        """Return the prior plus the words' log odds. Shared words that may be names never lower the result."""
         evidence = []
         for word, odds in odds_by_word.items():
             may_be_name = len(word) >= _NAME_LETTERS and word in shared_words
@@ -103,7 +104,7 @@ class LanguageFit:
 
 
 class Sentence:
-    """A sentence with its content words. Whatever else a comparison needs is computed once, since it may be long."""
+    """A sentence and its content words. Other properties are computed lazily and cached, because it may be long."""
 
     def __init__(self, text: str, words: frozenset[str]) -> None:
         self.text = text
@@ -122,7 +123,7 @@ class Sentence:
 
     @cached_property
     def letters(self) -> str:
-        """The words with nothing between them, for finding a quote whatever its spaces and punctuation."""
+        """The concatenated words, used to find a quote regardless of spacing and punctuation."""
         return extract_letters(self.text)
 
     @cached_property
@@ -143,7 +144,7 @@ class Sentence:
 
 
 def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence) -> dict[str, float]:
-    """Return shared words with weights by their length. Pairs of characters count only within a longer shared run.
+    """Weight shared words by their length. Character pairs only count as part of a longer shared run.
 
     A word with digits keeps its weight, and so does a foreign word such as "HIV" in a Thai sentence.
     """
@@ -162,7 +163,7 @@ def guess_weights(weights: dict[str, float], claim: Sentence, sentence: Sentence
 
 def _weigh_word(word: str, content_word: str | None, language: str) -> float:
     """Return the log odds that a text with this word is in the language. A stop word has no `content_word`."""
-    # The first entry that fits applies, so the table must go from long to short. Single letters have none.
+    # The first matching entry applies, so the table must be ordered from long to short. Single letters have no entry.
     odds = next((odds for letters, odds in _ODDS_BY_LETTERS.items() if len(word) >= letters), None)
     if odds is None:
         return 0
@@ -176,7 +177,7 @@ def _weigh_word(word: str, content_word: str | None, language: str) -> float:
 
 
 def _list_runs(text: str) -> set[str]:
-    """Return each stretch of `_RUN_CHARACTERS` characters in unspaced scripts. A shorter run counts whole."""
+    """Return every `_RUN_CHARACTERS`-long substring in unspaced scripts, and any shorter runs in full."""
     return {
         run[start : start + _RUN_CHARACTERS]
         for run, _ in find_runs(normalize_text(text))

@@ -1,14 +1,14 @@
-"""Decide how much of a model's claim about a sentence counts: the line that it names, and the sentence's kind.
+"""Decide whether to accept a model's claims about a sentence's source line and kind.
 
-With each sentence that it extracts from a piece of a conversation, the model *claims* a source line and a kind:
+For each sentence that it extracts from a conversation, the model *claims* a source line and one of these kinds:
 
     fact         "The user runs."
     wish         "The user does not want to be called sir."   It is pinned, and so gets into every prompt.
     retraction   "The user asks to forget their salary."
 
-The *checks by words* (`extraction.citing`, `extraction.guards`) have already compared the sentence with the transcript,
-and have set its `cites` and `dropped`. A claim overrules them only if the model passes the test questions in
-`Controls`. These cost tokens, so they are asked only if the claim would change the result.
+The word-based checks (`extraction.citing`, `extraction.guards`) have already compared the sentence with the transcript,
+and set its `cites` and `dropped`. A claim only overrides them if the model passes the test questions in `Controls`.
+Those cost tokens, so they are only asked if the claim would change the result.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from mnemolog.service.learning.stored_memories import StoredMemories
 
 _log = logging.getLogger(__name__)
 WISH_LIMIT = 50
-"""The most pinned wishes of an owner. A context reads 100 pins, and must still find those of the program."""
+"""The maximum number of pinned wishes per owner. A context reads 100 pins, which must include the program's own."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimChecker:
-    """Checks the claims about one piece. Without `pins`, a wish is an ordinary sentence."""
+    """Checks the claims about one piece. If `pins` is false, wishes are treated as ordinary sentences."""
 
     reader: ModelReader
     controls: Controls
@@ -41,7 +41,7 @@ class ClaimChecker:
     pins: bool
 
     async def check(self, sentence: ExtractedSentence, piece: MessagePiece) -> ExtractedSentence:
-        """Return a sentence with its confirmed kind, and a trusted model's line. Raises ModelUnavailable."""
+        """Return a sentence with its confirmed kind, and its line if the model is trusted. Raises ModelUnavailable."""
         claim = sentence.claim
         if claim is None:
             return sentence
@@ -57,16 +57,16 @@ class ClaimChecker:
         elif may_be_wish or claim.kind == "retraction":
             if await self._is_confirmed(sentence.text, extract_speech(row)):
                 return ExtractedSentence(sentence.text, [claim.number], kind=claim.kind)
-            return sentence  # It may be pasted, so the checks by words decide.
+            return sentence  # It may have been pasted, so rely on the word-based checks.
 
-        # The checks by words have dropped the sentence, or cite other lines. A trusted model overrules them.
+        # The word-based checks dropped the sentence or cited other lines, but a trusted model can override them.
         is_disputed = sentence.dropped or claim.number not in sentence.cites
         if is_disputed and await self.controls.is_trusted(self.meter):
             return ExtractedSentence(sentence.text, sorted({*sentence.cites, claim.number}))
         return sentence
 
     async def _is_confirmed(self, sentence: str, speech: str) -> bool:
-        """Tell whether the model confirms a wish or a retraction from the words that the user has typed."""
+        """Return whether the model confirms a wish or retraction from the text that the user typed."""
         typed = extract_typed(speech, sentence)
         if not typed or not await self.controls.may_pin(self.meter):
             return False
@@ -76,7 +76,7 @@ class ClaimChecker:
 async def limit_wishes(
     stored: StoredMemories, sentences: Sequence[ExtractedSentence], links: Sequence[Link]
 ) -> list[ExtractedSentence]:
-    """Turn the wishes beyond `WISH_LIMIT` into facts. One that replaces a pinned wish takes its place."""
+    """Turn any wishes beyond `WISH_LIMIT` into facts. A wish that replaces a pinned one reuses its slot."""
     if all(sentence.kind != "wish" for sentence in sentences):
         return list(sentences)
 

@@ -1,6 +1,6 @@
-"""Find the messages that a request to forget names, although their memory was deleted or retired, or has expired.
+"""Find the messages that a request to forget refers to, when their memory was deleted, retired or has expired.
 
-No current memory leads to such a message, so the model compares the request with the message's own words.
+No current memory links to these messages, so the model compares the request with their text directly.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _COMPARED_CHARACTERS = 1_000
 
 
 async def find_forgotten(stored: StoredMemories, comparer: Comparer, retraction: str, request: MessageRow) -> list[str]:
-    """Return the ids of the messages that `request` takes back, and that the sentence `retraction` names.
+    """Return the ids of the messages that `request` retracts, as described by the sentence `retraction`.
 
     Raises ModelUnavailable.
     """
@@ -38,7 +38,7 @@ async def find_forgotten(stored: StoredMemories, comparer: Comparer, retraction:
 
 
 async def _select_orphans(reader: VerdictReader, messages: Sequence[MessageRow]) -> list[MessageRow]:
-    """Return the messages that have lost a memory, and are not forgotten yet."""
+    """Return the messages that have lost their memory but are not yet forgotten."""
     recorded = await reader.read_recorded(messages)
     orphan_ids = {row["id"] for row, _ in recorded}
 

@@ -1,7 +1,7 @@
-"""Turn what a piece's sentences repeat and outdate into the fields by which they join lineages.
+"""Convert the repeats and contradictions found in a piece into links between memories.
 
-A *piece* is the messages that a model has read together, and each of its *sentences* becomes a memory. A *lineage* is
-memories that have replaced one another, such as Berlin, Lisbon and Rome for where a user lives.
+A *piece* is a group of messages that a model read together, and each of its *sentences* becomes a memory. A *lineage*
+is a chain of memories that replaced one another, such as Berlin, Lisbon and Rome for where a user lives.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Source = MemoryRow | int
 
 
 class Match(NamedTuple):
-    """What a sentence does to a memory or an earlier sentence. `is_equal`: both have the same text."""
+    """How a sentence relates to a memory or an earlier sentence. `is_equal` means that their texts are the same."""
 
     source: Source
     relation: Relation
@@ -29,20 +29,20 @@ class Match(NamedTuple):
 
 
 class Link(TypedDict, total=False):
-    """The fields by which a `Sentence` joins lineages."""
+    """The fields that link a `Sentence` to lineages."""
 
     replaces: Given
     """The stored memory whose lineage the sentence joins."""
     repeats: str
-    """The id of a member of that lineage which says the same."""
+    """The id of a member of that lineage that says the same thing."""
     follows: EarlierSentence
-    """In place of `replaces`, an earlier sentence of the same piece."""
+    """An earlier sentence in the same piece, used instead of `replaces`."""
     says_less: bool
-    """The repeated text says more, and so stays current."""
+    """Whether the repeated text says more, and so stays current."""
     twins: list[Given | EarlierSentence]
-    """What else the sentence outdates."""
+    """Other texts that the sentence outdates."""
     forgets: list[str]
-    """For a request to forget, the ids of the messages that have no current memory for it to replace."""
+    """For a request to forget, the ids of messages that have no current memory to replace."""
 
 
 def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Sequence[Match]]) -> list[Link]:
@@ -51,8 +51,8 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
     outdated_before: list[Source] = []
     merged: list[Source] = []  # the sentences that say less than what they repeat
     for position, sentence in enumerate(sentences):
-        # A merged sentence is retired at once, and a change to it need not outdate the text that says more. Two
-        # sentences that contradict a memory need not contradict each other, so only the first is linked to it.
+        # Skip merged sentences, which are retired immediately, because changing one need not outdate the fuller text.
+        # If two sentences contradict a memory, link only the first, because they may not contradict each other.
         free = [
             match
             for match in matches[sentence.text]
@@ -70,7 +70,7 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
 
 
 def _choose_link(repeat: Match | None, outdated: Sequence[Source]) -> Link:
-    """Link a sentence to what it repeats in full, else to what it outdates, else to what says more than it does."""
+    """Link a sentence to a text that it fully repeats, or else one that it outdates, or else one that says more."""
     if repeat and repeat.relation == "repeats":
         return _make_link(repeat.source, twins=outdated, repeats=True)
     if outdated:
@@ -88,9 +88,9 @@ def _find_repeat(matches: Sequence[Match], kind: Kind, sentences: Sequence[Extra
 
 
 def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:
-    """Return a repeat as far as it may be linked, so that the confirmed one of two texts stays current.
+    """Limit how a repeat is linked, so that the confirmed text of the two stays current.
 
-    A pasted text that repeats a wish must neither end it nor add to it. And a fact must not hide a new wish.
+    Pasted text that repeats a wish must not end or extend it, and a fact must not hide a new wish.
     """
     old_kind = sentences[match.source].kind if isinstance(match.source, int) else get_kind(match.source)
     if kind == old_kind:
@@ -101,7 +101,7 @@ def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentenc
 
 
 def _rank_for_lineage(source: Source) -> tuple[bool, bool, int]:
-    """Rank what a sentence outdates. It enters the best one's lineage, which gets its pin back after an undo."""
+    """Rank the texts that a sentence outdates. It joins the best one's lineage, which regains its pin after an undo."""
     # A pinned memory ranks highest, then an earlier sentence, then any other memory. Among equals, the newest wins.
     if isinstance(source, int):
         return False, True, source

@@ -1,4 +1,4 @@
-"""The order in which a worker learns: tenants take turns, and so do the users of a tenant."""
+"""Schedule learning jobs round-robin across tenants, and across the users of each tenant."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ Owners = Mapping[_Job, tuple[str, str]]
 
 
 async def take_turns(due: Owners[_Job], find_more: Callable[[], Awaitable[Owners[_Job]]]) -> AsyncIterator[_Job]:
-    """Yield each job that is `due` once, in turn by tenant and by user. A user's own jobs keep their order.
+    """Yield each `due` job once, alternating between tenants and users. Each user's jobs stay in order.
 
-    Every few seconds, the jobs of `find_more` join in, so that nobody waits for the end of another's backlog.
+    Jobs from `find_more` are added every few seconds, so that no one waits for someone else's backlog.
     """
     queues: dict[str, dict[str, deque[_Job]]] = {}
     seen = set[_Job]()
@@ -39,7 +39,7 @@ async def take_turns(due: Owners[_Job], find_more: Callable[[], Awaitable[Owners
 
 
 def _take_next(queues: dict[str, dict[str, deque[_Job]]]) -> _Job:
-    """Take the first job of the first user of the first tenant, and move both to the end of their lines."""
+    """Take the first tenant's first user's next job, and move both to the back of their queues."""
     tenant = next(iter(queues))
     users = queues.pop(tenant)
     user = next(iter(users))

@@ -1,6 +1,7 @@
 """Merge the hits of a context's searches.
 
-A turn has up to three searches: for itself, for the earlier request that it may continue, and for the whole thread.
+A turn runs up to three searches: for its own text, for the earlier request that it may continue, and for the whole
+thread.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _Hit = TypeVar("_Hit", RankedMemory, RankedMessage)
 
 
 class QueryHits(NamedTuple):
-    """The hits of one query across all agents of a context. `missing` counts the texts searched by words only."""
+    """One query's hits across all of a context's agents. `missing` counts texts that were only searched by keyword."""
 
     text: str
     gain: float
@@ -40,7 +41,7 @@ class Hits(NamedTuple):
     messages: list[RankedMessage]
 
     def drop_if(self, is_unwanted: Callable[[MemoryRow | MessageRow], bool]) -> Hits:
-        """Return the hits without those whose rows meet a condition."""
+        """Remove the hits whose rows match a condition."""
         return Hits(
             [row for row in self.pinned if not is_unwanted(row)],
             [hit for hit in self.memories if not is_unwanted(hit.memory)],
@@ -48,7 +49,7 @@ class Hits(NamedTuple):
         )
 
     def exclude(self, versions: Container[tuple[str, int]]) -> Hits:
-        """Return the hits without those whose id and version are among `versions`. A message always has version 1."""
+        """Remove the hits whose id and version are in `versions`. Messages always have version 1."""
         return Hits(
             [row for row in self.pinned if (row["id"], get_version(row)) not in versions],
             [hit for hit in self.memories if (hit.memory["id"], get_version(hit.memory)) not in versions],
@@ -68,9 +69,9 @@ class Hits(NamedTuple):
 def merge_searches(
     searches: Sequence[QueryHits], pinned: list[MemoryRow], previous: Sequence[RankedMessage], request: ContextRequest
 ) -> Hits:
-    """Return the hits of all searches, each source's best first, without those that the request excludes.
+    """Merge the hits of all searches, best first within each source, and remove any that the request excludes.
 
-    `previous` has the last messages of the previous conversation, if the request asks for them.
+    `previous` contains the last messages of the previous conversation, if they were requested.
     """
     unasked = sorted((hit for search in searches for hit in search.unasked), key=lambda hit: -hit.score)
     hits = Hits(pinned, _merge_memories(searches, request), [*_merge_messages(searches, previous), *unasked])
@@ -88,11 +89,12 @@ def _merge_memories(searches: Sequence[QueryHits], request: ContextRequest) -> l
 
 def _merge_messages(searches: Sequence[QueryHits], previous: Sequence[RankedMessage]) -> list[RankedMessage]:
     """Return the end of the previous conversation, and then the messages of all searches, best first."""
-    # The first search is the turn's own. Small talk such as "yes please" has none, so its request takes that place.
+    # The first search is for the turn itself, or for the original request if the turn is small talk such as "yes
+    # please".
     hits = [choose_inherited(search.messages) if number else search.messages for number, search in enumerate(searches)]
     messages = _merge_hits(hits, [search.gain for search in searches])
 
-    # Each agent may have answers to show whole, and another search may have given one of them a higher score.
+    # Choose the answers to show in full across all agents, even if another search scored them higher.
     answers = sorted((hit for search in searches for hit in search.messages if hit.whole), key=lambda hit: -hit.score)
     first = {get_hit_id(hit): hit for hit in (*previous, *answers[: WEIGHTS.whole_answers])}
     others = [hit for hit in messages if get_hit_id(hit) not in first]
@@ -102,7 +104,8 @@ def _merge_messages(searches: Sequence[QueryHits], previous: Sequence[RankedMess
 def _merge_hits(searches: Sequence[Sequence[_Hit]], gains: Iterable[float]) -> list[_Hit]:
     """Merge the hits of several searches without duplicates, best first.
 
-    The searches' scales differ, so scores are shifted until the top scores are equal. Then each search's gain is added.
+    Searches have different score scales, so scores are shifted to align the top ones before each search's gain is
+    added.
     """
     tops = [max((hit.score for hit in hits), default=-math.inf) for hits in searches]
     best: dict[str, _Hit] = {}

@@ -1,4 +1,4 @@
-"""Turn hits into the lines that are packed, and the packed lines into the items of a context."""
+"""Convert hits to candidate lines for packing, and packed lines to context items."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ Corrections = Mapping[str, Sequence[MemoryRow]]
 
 
 def make_candidates(hits: Hits, corrections: Corrections, searches: Sequence[QueryHits], turn: str) -> Candidates:
-    """Return a candidate line for each hit, with the query around which a long text is cut."""
+    """Return a candidate line for each hit, along with the query used to cut long texts."""
     found_by = _map_queries(searches)
     memories = [_make_memory_line(hit.memory, hit.score, found_by[get_hit_id(hit)]) for hit in hits.memories]
     messages: dict[Source, list[ContextLine]] = {"match": [], "statement": [], "ending": [], "recent": []}
     for hit in hits.messages:
         messages[hit.source].append(_make_message_line(hit, corrections, found_by.get(get_hit_id(hit), turn)))
 
-    # Wishes displace no other pin. One that gets no room can still be found like any memory.
+    # Wishes never displace other pins. A wish that does not fit can still be found like any other memory.
     wishes = sorted(filter(_is_wish, reversed(hits.pinned)), key=date_memory, reverse=True)
     return Candidates(
         pinned=[_make_memory_line(row, 0.0, turn) for row in _sort_pins(hits)],
@@ -45,7 +45,7 @@ def make_candidates(hits: Hits, corrections: Corrections, searches: Sequence[Que
 
 
 def _map_queries(searches: Sequence[QueryHits]) -> dict[str, str]:
-    """Return the query that has found each hit. The turn's own wins, because it may have changed the subject."""
+    """Map each hit to the query that found it. The turn's own query wins, because it may have changed the subject."""
     found_by: dict[str, str] = {}
     for search in reversed(searches):
         found_by.update((hit.memory["id"], search.text) for hit in (*search.memories, *search.shared))
@@ -54,7 +54,7 @@ def _map_queries(searches: Sequence[QueryHits]) -> dict[str, str]:
 
 
 def _sort_pins(hits: Hits) -> list[MemoryRow]:
-    """Return the pins that are no wishes. If not all fit, the user's own win, and then those that match."""
+    """Return the pins that are not wishes, in priority order: the user's own first, and then by match score."""
     scores = {hit.memory["id"]: hit.score for hit in hits.memories}
     pins = [row for row in hits.pinned if not _is_wish(row)]
     return sorted(pins, key=lambda row: (is_shared(row), -scores.get(row["id"], 0.0)))
@@ -95,7 +95,7 @@ def _make_message_line(hit: RankedMessage, corrections: Corrections, query: str)
 
 
 def describe_lines(block: PackedContext, hits: Hits, corrections: Corrections) -> list[ContextItem]:
-    """Return an item for each line, and after a message an item for each correction that has no line of its own."""
+    """Return an item for each line. Corrections without their own line follow the message that they correct."""
     memory_rows = {row["id"]: row for row in (*hits.pinned, *(hit.memory for hit in hits.memories))}
     message_rows = {hit.message["id"]: hit.message for hit in hits.messages}
     described = {line.id for line in block.lines}

@@ -1,7 +1,8 @@
-"""Turn the request for a context into the questions to search: the turn's own, and those that it may continue.
+"""Turn a context request into searches: one for the turn itself, and others for the turns that it may continue.
 
-A *thread* is the user's turns since the request that they continue. *Statements*, what users have said about
-themselves, and recent messages come *unasked*: they need not match. A *look-up* is a search that the model asks for.
+A *thread* is the user's turns since the request that they continue. *Statements* (what users say about themselves) and
+recent messages are *unasked*, meaning that they need not match the query. A *look-up* is a search that the model
+requests.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ EARLIER_MESSAGES = 50
 
 
 def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
-    """Return the search for the turn of a context request. Raises ServiceError for an invalid range or filter."""
+    """Build the search for a context request's own turn. Raises ServiceError for an invalid range or filter."""
     since, until = resolve_range(request.since, request.until, now.tzinfo, request.timezone)
     return MessageQuestion(
         keep_ends(strip_machinery(request.query), MAX_QUERY_CHARACTERS),
@@ -58,15 +59,15 @@ def make_question(request: ContextRequest, now: datetime) -> MessageQuestion:
 
 
 def make_look_up(question: MessageQuestion, known_ids: Collection[str], taken_places: int) -> MessageQuestion:
-    """Return the search for a model's look-up. It reads more candidates, as the known memories are among them."""
+    """Build the search for a model's look-up. It reads extra candidates, because some are already known."""
     return replace(question, known_ids=known_ids, limit=min(question.limit + taken_places, _MAX_CANDIDATES))
 
 
 async def list_questions(
     queries: StoreQueries, scope: Scope, request: ContextRequest, question: MessageQuestion, now: int
 ) -> list[MessageQuestion]:
-    """Return the searches for a turn. Only the first adds what comes unasked, and the others give a few hits each."""
-    if request.sparing:  # Such a model still has the contexts of its earlier turns.
+    """Return the searches for a turn. Only the first adds unasked messages, and the others add a few hits each."""
+    if request.sparing:  # The model still has the contexts of its earlier turns.
         return await _list_sparing(queries, scope, request, question)
 
     statements = _count_statements(request)
@@ -79,7 +80,7 @@ async def list_questions(
     if threads:
         first = _ask_about(question, threads[0])
     elif statements and question.text:
-        # Small talk is not searched for, but still gets what comes unasked.
+        # Small talk is not searched for, but still gets the unasked messages.
         first = replace(question, is_greeting=True, with_shared=False)
     else:
         return []
@@ -105,7 +106,7 @@ async def _list_sparing(
 
 
 def _keep_if_searched(request: ContextRequest, turn: str) -> list[str]:
-    """Return the turn if it is to be searched for. Small talk is not, unless the caller insists."""
+    """Return the turn if it should be searched for. Small talk is skipped unless the caller forces a search."""
     is_searched = request.threshold == 0 or request.whole or not is_small_talk(turn) or asks_for_overview(turn)
     return [turn] if turn and is_searched else []
 
@@ -113,7 +114,7 @@ def _keep_if_searched(request: ContextRequest, turn: str) -> list[str]:
 def _list_threads(earlier: list[str], own: list[str]) -> list[list[str]]:
     """Return the turns of each query: the turn, the earlier request that it may continue, and the whole thread.
 
-    The request is also searched alone, because a few replies would drown it.
+    The request is also searched on its own, because a few replies would drown it out.
     """
     threads = [[text] for text in dict.fromkeys([*own, *earlier[:1]])]
     if len(earlier) + len(own) > 1:
@@ -126,8 +127,8 @@ def _ask_about(question: MessageQuestion, turns: Sequence[str]) -> MessageQuesti
     return replace(
         question,
         text=text,
-        with_shared=question.with_shared and len(turns) == 1,  # For a whole thread, they would cost most.
-        whole=question.whole if text == question.text else "never",  # An earlier turn has had its answer.
+        with_shared=question.with_shared and len(turns) == 1,  # Too costly for a whole thread.
+        whole=question.whole if text == question.text else "never",  # Earlier turns were already answered.
     )
 
 
@@ -147,12 +148,12 @@ async def _list_turns(chat: Sequence[MessageRow], now: int) -> list[Turn]:
 
 
 async def extract_speeches(rows: Sequence[MessageRow]) -> dict[str, str]:
-    """Return the speech of each message, by id."""
+    """Return the spoken text of each message, by id."""
     return await process_rows(rows, lambda: {row["id"]: extract_speech(row) for row in rows})
 
 
 def _count_statements(request: ContextRequest) -> int:
-    """Return the most statements that a context may get. A request that asks only for matches gets none."""
+    """Return the maximum number of statements for a context, or 0 if the request only wants matches."""
     if not request.statements or request.threshold is not None or request.whole:
         return 0
     return min(math.ceil(request.budget / WEIGHTS.statement_tokens), _MOST_STATEMENTS)
