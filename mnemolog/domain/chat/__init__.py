@@ -1,1 +1,1 @@
-"""What stored messages mean in a chat: speech, turns, tool calls, and the forms of model APIs."""
+"""Interpret stored messages as a chat: speech, turns, tool calls and model API formats."""

@@ -1,7 +1,7 @@
 """The states of a tool call, and the events that change them. `steps.track_calls` reads the events from stored rows.
 
-A call is "running" from the moment it is stored, since no row can say whether its program is still alive. An *attempt*
-is one run of a turn, and a *note* is a hidden message without words.
+A call is "running" from the moment it is stored, because rows cannot show whether its program is still alive. An
+*attempt* is one run of a turn, and a *note* is a hidden message without text.
 
 | State      | The call                                                    |
 |------------|-------------------------------------------------------------|
@@ -37,12 +37,12 @@ State = Literal["running", "waiting", "resumed", "skipped", "unknown", "supersed
 Event = Literal["result", "given up", "wait", "skip", "start", "reply", "same tool", "same call", "stop"]
 
 ATTEMPT = "mnemolog.attempt"
-"""The mark that says which attempt has stored a step or a note."""
+"""The mark that records which attempt stored a step or note."""
 GIVEN_UP = "outcome unknown: this call may have taken effect, so it is not run again. Tell the user."
-"""The result that a real one may still replace. It is stored, so it must never change."""
+"""A placeholder result that a real one can still replace. It is stored, so its text must never change."""
 
 _ALWAYS: Mapping[Event, State] = {"result": "done", "given up": "unknown"}
-# By state and event, the next state. An event that is not listed changes nothing.
+# The next state for each state and event. Unlisted events leave the state unchanged.
 _TABLE: Mapping[State, Mapping[Event, State]] = {
     "running": {
         **_ALWAYS,
@@ -77,11 +77,11 @@ _TABLE: Mapping[State, Mapping[Event, State]] = {
     "done": {},
 }
 OPEN = frozenset({"running", "waiting", "resumed", "skipped"})
-"""These calls are offered to the next attempt."""
+"""Calls in these states are offered to the next attempt."""
 NOT_BEGUN = frozenset({"skipped", "lapsed"})
-"""The last attempt has ended before it came to these calls."""
+"""The states of calls that the last attempt ended without starting."""
 NOT_RUN = NOT_BEGUN | {"waiting", "superseded", "dropped"}
-"""Those, and the calls whose tools have last said that they wait for an approval."""
+"""`NOT_BEGUN`, plus the calls whose tools last reported that they were waiting for approval."""
 
 
 def advance(state: State, event: Event) -> State:
@@ -90,13 +90,13 @@ def advance(state: State, event: Event) -> State:
 
 
 def make_note(event: str, call_key: str | None = None) -> dict[str, Any]:
-    """Return the metadata of the note for an event of one call, or of all open calls."""
+    """Return the metadata for a note that records an event for one call, or for all open calls."""
     target = {} if call_key is None else {"of": hash_call_key(call_key)}
     return {STEP_NOTE: {"event": event, **target}}
 
 
 def hash_call_key(call_key: str) -> str:
-    """Return the name of a call in a note. A note outlives the erasure of its call, so it has no id or tool name."""
+    """Hash a call's key for use in a note. Notes outlive erased calls, so they must not contain ids or tool names."""
     return hashlib.sha256(call_key.encode(errors="replace")).hexdigest()[:16]
 
 
@@ -110,7 +110,7 @@ def make_key(question_id: str, name: str, arguments: str) -> str:
 
 
 def parse_arguments(arguments: str) -> Any:
-    """Return a call's arguments, or their text if it is not JSON. Some servers send no text for no arguments."""
+    """Parse a call's arguments, or return the text if it is not JSON. Empty text means no arguments."""
     try:
         return json.loads(arguments or "{}")
     except (ValueError, RecursionError):

@@ -21,9 +21,9 @@ _WRAPPER = re.compile(
     r"|(?:local-command-|ide_|bash-)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
     re.MULTILINE,
 )
-# The heading after which an editor puts what was typed: `## My request for Codex:`.
+# The heading that editors put before the typed text: `## My request for Codex:`.
 _EDITOR_REQUEST = re.compile(r"^## My request(?P<codex> for Codex)?:\r?$", re.MULTILINE)
-# The start of a prompt that no person has typed.
+# Matches the start of a prompt that was not typed by a user.
 _OTHER_SENDER = re.compile(
     r"<(?:task-notification|cross-session-message|teammate-message)[ >]"
     r"|\[(?:SYSTEM NOTIFICATION|SCHEDULED TASK|[^\]\n]{0,60}NOT USER INPUT)"
@@ -35,7 +35,8 @@ _OTHER_SENDER = re.compile(
     r"|Side conversation boundary\.|# AGENTS\.md instructions"
 )
 
-# For `<agent-message from="planner">`: its name and attributes, the name's end `-message`, and ` from=`.
+# For a tag such as `<agent-message from="planner">`, these match its name and attributes, the `-message` suffix, and
+# ` from=`.
 _OPENING_TAG = re.compile(r"<([a-z][a-z_-]{0,60})((?: [^<>]{0,1000})?)>")
 _ENVELOPE_NAME = re.compile(r"[_-](?:message|notification|event|reminder|context|prompt|task|aborted|command|action)$")
 _SENDER_ATTRIBUTE = re.compile(r" (?:from|sender|source)\w{0,20}=")
@@ -50,7 +51,7 @@ class RuleOrder(NamedTuple):
 
 
 def parse_rule_order(prompt: str) -> RuleOrder | None:
-    """Parse a `remember:` or `forget:` prompt; return None for any other. With no word after it, the verb is "list"."""
+    """Parse a `remember:` or `forget:` prompt, or return None. If no words follow, the verb is "list"."""
     if (order := _RULE_ORDER.match(prompt)) is None:
         return None
     text = prompt[order.end() :].strip()
@@ -58,7 +59,7 @@ def parse_rule_order(prompt: str) -> RuleOrder | None:
 
 
 def extract_typed(prompt: str) -> str:
-    """Return the part of a prompt that the person typed; "" if the prompt comes from a program or another agent."""
+    """Return the part of a prompt that the user typed, or "" if it came from a program or another agent."""
     prompt = prompt.strip()
     # Editors put the open tabs and the selection first. The selection may contain such a heading, so use the last.
     headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading["codex"] or _is_from_editor(prompt)]
@@ -71,11 +72,11 @@ def extract_typed(prompt: str) -> str:
 def strip_injected(text: str) -> str:
     """Remove the blocks that Claude Code injects into a prompt, such as the editor's open file and selection.
 
-    An unclosed tag is assumed to be typed by the person, and is kept.
+    Unclosed tags are assumed to be typed by the user, and are kept.
     """
     pieces = []
     unclosed_names = set()
-    start = position = 0  # where the text that stays begins, and where the next search does
+    start = position = 0  # the start of the kept text, and of the next search
 
     while wrapper := _WRAPPER.search(text, position):
         position = wrapper.end()
@@ -97,7 +98,10 @@ def _is_from_editor(prompt: str) -> bool:
 
 
 def _is_envelope(text: str) -> bool:
-    """Tell whether a text is a single element that names its sender or kind. Agents keep adding such tags."""
+    """Return whether a text is a single element that names its sender or kind.
+
+    Agents keep adding new tags like this.
+    """
     tag = _OPENING_TAG.match(text)
     if tag is None or not text.endswith(f"</{tag[1]}>"):
         return False
@@ -106,8 +110,8 @@ def _is_envelope(text: str) -> bool:
 
 def prepare_text(text: str) -> str:
     """Prepare a prompt or an answer for storage: mask secrets, and cut the middle out of a very long text."""
-    # The round trip through UTF-16 joins surrogate pairs and replaces lone halves, which UTF-8 cannot store.
-    # Masking comes before the cut, which could leave a part of a secret that no pattern recognises.
+    # The round trip through UTF-16 joins surrogate pairs and replaces lone surrogates, which UTF-8 cannot store. Mask
+    # before truncating, because a truncated secret may no longer match any pattern.
     text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()
     if len(text) <= _LONGEST_CHARACTERS:
         return text

@@ -1,10 +1,10 @@
-"""Keep a user's text or a tool's result from passing for one of mnemolog's blocks, such as `<recalled note=…>`.
+"""Stop user text and tool results from imitating one of mnemolog's blocks, such as `<recalled note=…>`.
 
-1. Only a text with a block is changed: an opening tag with a `note` that ends its line, or that a closing tag follows.
-   The `<` of our tags in it becomes `&lt;`. Other markup, and a text that only mentions the tag, stay byte for byte.
-2. The result depends on the text alone, so a message is the same in every request. A provider's cache stays valid, and
-   so does signed thinking, as long as no reply of the model is passed through here.
-3. It is applied on the way to a model. What is stored stays as it was written.
+1. Text is only changed if it contains a block: an opening tag with a `note` that ends its line or is followed by a
+   closing tag. The `<` of our tags then becomes `&lt;`. Other markup, and text that only mentions a tag, is unchanged.
+2. The result depends only on the text, so a message is the same in every request. Provider caches and signed thinking
+   stay valid, as long as model replies are not passed through this module.
+3. Escaping is only applied when sending to a model. Stored text is unchanged.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from typing import Any, TypeVar, cast
 # The soft hyphen, zero-width characters, direction marks, invisible operators and the byte order mark.
 _INVISIBLE = r"\u00ad\u200b-\u200f\u2060-\u2064\ufeff"
 _GAP = rf"[\s{_INVISIBLE}]*+"
-# Blanks up to a line break, an escaped one within a JSON string, or the end of the text.
+# Matches spaces up to a line break, an escaped line break in a JSON string, or the end of the text.
 _LINE_END = rf"(?:[^\S\n]|[{_INVISIBLE}])*+(?:\n|\\[rn]|\Z)"
 
 
 def _spell(*words: str) -> str:
-    """Return a pattern for any of the words, which invisible characters may interrupt."""
+    """Return a pattern that matches any of the words, even with invisible characters inside them."""
     return "(?:" + "|".join(f"[{_INVISIBLE}]*+".join(word) for word in words) + ")"
 
 
 _NAME = _spell("recalled", "user_rules")
-# As in `<recalled note="stored data">`, also with other attributes, without its `>`, or within a JSON string.
+# Matches `<recalled note="stored data">`, even with other attributes, without its `>`, or inside a JSON string.
 _OPENING = re.compile(
     rf"<{_GAP}{_NAME}(?![\w-])[^<>]*?(?<![\w-]){_spell('note')}{_GAP}="
     rf'(?:{_GAP}"[^"\n]*+")?[^<>\n]*+>?(?P<line_end>(?={_LINE_END}))?',
@@ -42,7 +42,7 @@ _T = TypeVar("_T")
 
 
 def defuse_blocks(value: _T) -> _T:
-    """Return a text, a list of parts or a message without look-alikes. Without any, it is the same object."""
+    """Escape look-alike blocks in a text, list of parts or message. If there are none, return the same object."""
     texts = _list_texts(value, 0)
     if not _TAG.search("".join(texts)):
         return value
@@ -52,9 +52,9 @@ def defuse_blocks(value: _T) -> _T:
 
 
 def restore_blocks(text: str) -> str:
-    """Return a text that was read back from a model's request as its user wrote it."""
+    """Restore the user's original text from a model request by reversing `defuse_blocks`."""
     restored = _DEFUSED_TAG.sub("<", text)
-    # If defusing would not give this text, its `&lt;` is the user's own.
+    # If escaping does not reproduce this text, the user wrote the `&lt;` themselves.
     return restored if defuse_blocks(restored) == text else text
 
 
@@ -73,11 +73,11 @@ def _defuse_texts(texts: Sequence[str]) -> list[str]:
 
 
 def _find_block_tags(text: str) -> set[int]:
-    """Return the index of each of our tags if the text has a look-alike. Escaping only some could complete another."""
+    """Return the indexes of all our tags if the text has a look-alike, since escaping only some could form another."""
     closings = [tag.start() for tag in _CLOSING.finditer(text)]
     last_closing = max(closings, default=-1)
 
-    # Each tag is tried, since one may stand within the note of another.
+    # Try every tag, because one may be inside another's note.
     places = [tag.start() for tag in _TAG.finditer(text)]
     openings = filter(None, (_OPENING.match(text, place) for place in places))
     has_block = any(tag["line_end"] is not None or tag.start() < last_closing for tag in openings)
@@ -100,7 +100,7 @@ def _list_texts(value: Any, depth: int) -> list[str]:
 
 
 def _replace_texts(value: Any, texts: Iterator[str], depth: int) -> Any:
-    """Return a value with new texts, which are in the order of `_list_texts`."""
+    """Replace the texts in a value, in the same order as `_list_texts`."""
     if isinstance(value, str):
         return next(texts)
     if isinstance(value, list | tuple) and depth < _MAX_DEPTH:
@@ -111,6 +111,6 @@ def _replace_texts(value: Any, texts: Iterator[str], depth: int) -> Any:
 
 
 def _list_text_fields(holder: Mapping[str, Any]) -> list[str]:
-    """Return the fields that may have text. Anthropic's plain document has its text as the `data` of its `source`."""
+    """Return the fields that may contain text. Anthropic's plain documents store theirs in `source.data`."""
     names = (*_TEXT_FIELDS, "data") if holder.get("type") == "text" else _TEXT_FIELDS
     return [name for name in names if name in holder]

@@ -1,8 +1,10 @@
-"""The tool with which a model searches its user's memory, beyond the context that it was given. MCP serves it too.
+"""The tool that lets a model search its user's memory beyond the initial context. It is also served over MCP.
 
-1. A look-up is another context. So it is marked as data, and obeys withdrawals, corrections and the turn's filters.
-2. What it finds joins the `given` and the `texts` of the turn's later replies, so an undo and an erasure reach them.
-3. Only a placeholder is stored as its result. The conversation gets no copy that an erasure could miss.
+1. A look-up returns another context, so it is marked as data and respects withdrawals, corrections and the turn's
+   filters.
+2. Its results are added to the `given` and `texts` of the turn's later replies, so that undos and erasures cascade to
+   them.
+3. Only a placeholder is stored as its result, so the conversation has no copy that an erasure could miss.
 """
 
 from __future__ import annotations
@@ -34,15 +36,15 @@ _WORD_STEM = re.compile(r"\b\w{4}")  # the first four characters of a word: "sum
 NOT_STORED = "[recalled text, which is not stored here; look again if you need it]"
 NOTHING_FOUND = "Nothing was found beyond what you already have."
 NOTHING_ADDED = "[nothing that was new at the time; look again if you need it]"
-"""Stands for `NOTHING_FOUND` and `GIVEN_FULL` in later prompts, which do not have what that attempt had."""
+"""Replaces `NOTHING_FOUND` and `GIVEN_FULL` in later prompts, which lack that attempt's context."""
 GIVEN_FULL = "No further look-up is possible in this turn. Answer with what you have."
 PERIOD_SHOWN = "\nNo further text has the words of your query, so these lines are from the whole period."
 MOST_TEXT_CHARACTERS = 500_000
-"""What a request can carry beside a reply. A text that is left out counts as repeated once it is erased."""
+"""The most text that a request can carry with a reply. Omitted texts count as repeated if they are later erased."""
 
 
 class ToolDefinition(NamedTuple):
-    """A tool as a model is told of it. `schema` is the JSON Schema of its arguments."""
+    """A tool definition for a model. `schema` is the JSON Schema of its arguments."""
 
     name: str
     description: str
@@ -50,7 +52,7 @@ class ToolDefinition(NamedTuple):
 
 
 def describe_tools(api: ModelApi) -> list[dict[str, Any]]:
-    """Return the tool's definition in a list, as a model's API takes it. Raises ValueError for an unknown API."""
+    """Return a list with this tool's definition in an API's format. Raises ValueError for an unknown API."""
     properties = {
         "query": {"type": "string", "description": QUERY},
         "since": {"type": "string", "description": SINCE},
@@ -63,7 +65,7 @@ def describe_tools(api: ModelApi) -> list[dict[str, Any]]:
 
 
 def format_tool(api: ModelApi, definition: ToolDefinition) -> dict[str, Any]:
-    """Return any tool's definition as a model's API takes it. Raises ValueError for an unknown API."""
+    """Convert a tool definition to a model API's format. Raises ValueError for an unknown API."""
     name, description, schema = definition
     tool = {"name": name, "description": description} if description else {"name": name}
     forms: dict[str, dict[str, Any]] = {
@@ -79,29 +81,29 @@ def format_tool(api: ModelApi, definition: ToolDefinition) -> dict[str, Any]:
 
 
 def choose_budget(budget: int, *, whole: bool) -> int:
-    """Return a model's budget within its limit, or the default if it is 0."""
+    """Cap a model's requested budget, or return the default if it is 0."""
     default = _WHOLE_BUDGET if whole else _BUDGET
     return min(budget, MOST_BUDGET) or default
 
 
 def count_items(budget: int, room: int) -> int:
-    """Return how many of the free places in `given` a look-up may take: a third, or more for a large budget."""
+    """Return how many free `given` slots a look-up may use: a third, or more for a large budget."""
     return min(max(room // 3, room * budget // MOST_BUDGET, _LEAST_ITEMS), room)
 
 
 def has_match(query: str, texts: Iterable[str]) -> bool:
-    """Tell whether a text has most of a query's longer words. If none has, a look-up with a period gets that period.
+    """Return whether any text contains most of a query's longer words. If not, a dated look-up returns its period.
 
-    A query such as "summary of the day" names no subject, and would otherwise find nothing, or one text by chance.
+    A query such as "summary of the day" has no subject, and would otherwise find nothing or a random text.
     """
     stems = set(_WORD_STEM.findall(query.casefold()) or query.casefold().split())
     return any(2 * sum(stem in text for stem in stems) > len(stems) for text in map(str.casefold, texts))
 
 
 def add_texts(texts: Mapping[str, str | None], found: Iterable[tuple[str, str]]) -> dict[str, str | None]:
-    """Return a turn's texts by id, with those that were found. The model may have had another passage of one.
+    """Add the `found` texts to a turn's texts, by id. The model may already have another passage from one.
 
-    `found` has pairs of an id and a text. None stands for a text that is left out because of `MOST_TEXT_CHARACTERS`.
+    `found` contains (id, text) pairs. None marks a text that was omitted because of `MOST_TEXT_CHARACTERS`.
     """
     added = dict(texts)
     room = MOST_TEXT_CHARACTERS - sum(len(text or "") for text in texts.values())

@@ -1,6 +1,7 @@
-"""A conversation is renamed by a system message that has a title and no words.
+"""Conversations are renamed with a system message that has a title and no text.
 
-So a title needs no fact of its own: erasure, legal holds, undo, export and import treat it like any message.
+Titles therefore need no fact type of their own, and erasure, legal holds, undo, export and import treat them like any
+message.
 """
 
 from __future__ import annotations
@@ -18,5 +19,5 @@ def make_renaming(title: str) -> NewMessage:
 
 
 def is_renaming(row: Mapping[str, Any]) -> bool:
-    """Tell whether a message's row only renames its conversation. Such a message is no part of the transcript."""
+    """Return whether a row only renames its conversation. Such messages are not part of the transcript."""
     return row["content"] == NO_WORDS and row["role"] == "SYSTEM" and bool(row.get("title")) and not row.get("metadata")

@@ -1,4 +1,4 @@
-"""Read messages whose parts are results of tools. Anthropic, Bedrock and Gemini send them as the user's."""
+"""Read messages whose parts are tool results. Anthropic, Bedrock and Gemini send these with the user role."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from mnemolog.domain.chat.model_apis.results import RESULT_BYTES, fit_result, me
 from mnemolog.domain.chat.speech import NO_WORDS
 
 CALL_IDS = "tool_call_ids"
-"""The metadata key of a message that has the results of several calls."""
+"""The metadata key for the call ids of a message with several results."""
 _Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
 def convert_results(message: dict[str, Any]) -> dict[str, Any]:
-    """Return a converted message that has only results as a tool's, with their text and the ids of their calls.
+    """Turn a message that contains only results into a tool message, with their text and call ids.
 
-    The parts stay if there is room, since they tell which result belongs to which call.
+    The parts are kept if there is room, because they show which result belongs to which call.
 
     One result gets a `tool_call_id` in its metadata, and several get `tool_call_ids`. Any other message is returned as
     it is.
@@ -48,25 +48,25 @@ def convert_results(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def names_call(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether a message is the result of one call. Its parts are then what that tool has returned."""
+    """Return whether a message is the result of one call, in which case its parts are the tool's return value."""
     return "tool_call_id" in metadata or "tool_name" in metadata
 
 
 def read_items(row: Mapping[str, Any]) -> list[Item]:
-    """Return a stored message's parts other than its words. Most have none, and are not parsed."""
+    """Return a stored message's non-text parts. Most messages have none, and are not parsed."""
     metadata = row.get("metadata") or ""
     return list_items(json.loads(metadata)) if '"parts"' in metadata else []
 
 
 def has_only_results(row: Mapping[str, Any]) -> bool:
-    """Tell whether a message in the user's name is no question. Releases up to 0.6.0 have stored results so."""
+    """Return whether a user message contains only tool results, as releases up to 0.6.0 stored them."""
     return row["content"] == NO_WORDS and any(map(is_result, read_items(row)))
 
 
 def separate_results(rows: Iterable[_Row]) -> list[_Row]:
-    """Split each user's row that holds results into a tool's row and, if it has words, the row itself.
+    """Split each user row that contains results into a tool row and, if it has text, the original row.
 
-    The results belong to the previous turn, and the words begin a new one. Both rows have the same id.
+    The results belong to the previous turn, and the text starts a new one. Both rows have the same id.
     """
     separated: list[_Row] = []
     for row in rows:

@@ -1,6 +1,6 @@
-"""Find the memories and messages that a tool has returned, such as the hits of a search.
+"""Find the memories and messages in a tool's result, such as search hits.
 
-They are recognized by their fields in the result's JSON, so it makes no difference which client has fetched them.
+They are recognized by their JSON fields, regardless of which client fetched them.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import Any
 
 _ID = re.compile("[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-"""A UUID, as mnemolog writes its ids."""
+"""Matches a UUID in mnemolog's id format."""
 _MOST_HITS = 100
-"""As many as a message's `given` holds."""
+"""The size limit of a message's `given`."""
 _VERSIONS = range(1, 1 << 31)
 
 
@@ -23,18 +23,18 @@ def find_hits(result: str) -> list[dict[str, Any]]:
     hits: dict[str, dict[str, Any]] = {}
 
     def collect_hit(fields: dict[str, Any]) -> None:
-        hit = {"version": 1, **fields}  # A message has none.
+        hit = {"version": 1, **fields}  # Messages have no version.
         if len(hits) < _MOST_HITS and _is_hit(hit):
             hits[hit["id"]] = hit
 
     if '"agent"' in result:
-        with suppress(ValueError, RecursionError):  # A result that was cut has whole hits up to the cut.
+        with suppress(ValueError, RecursionError):  # Keep the complete hits from a truncated result.
             json.loads(result, object_hook=collect_hit)
     return [*hits.values()]
 
 
 def find_ids(result: str) -> set[str]:
-    """Return all that may be the id of a hit, in a result of any format."""
+    """Return everything that could be a hit's id, in a result of any format."""
     return set(_ID.findall(result))
 
 

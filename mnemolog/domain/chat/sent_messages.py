@@ -1,6 +1,6 @@
-"""Convert the messages of a turn, as an agent has them, to the form in which `finish` and `add_results` store them.
+"""Convert an agent's messages for a turn to the format that `finish` and `add_results` store.
 
-An error quotes nothing from a message, because it may become a dead letter, which outlives an erasure.
+Errors never quote a message, because they may end up in a dead letter, which outlives an erasure.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ _PLAIN_FORMS = (("role", "text"), ("role", "content"))
 
 
 def group_replies(messages: Sequence[Any]) -> Iterator[tuple[int, Any]]:
-    """Yield each message with its index. The output items of one response are joined to a list, which is one reply.
+    """Yield each message with its index, grouping the output items of one response into a single reply.
 
-    OpenAI's Responses API has the reasoning, the words and each call of a reply as separate items of the history.
+    In OpenAI's Responses API, a reply's reasoning, text and calls are separate history items.
     """
     for is_output, run in groupby(enumerate(map(dump_object, messages)), lambda pair: _is_output_item(pair[1])):
         numbered = list(run)
-        # A run of nothing but messages is several replies: it has no call or reasoning that ties them together.
+        # Consecutive plain messages are separate replies, because no call or reasoning ties them together.
         if is_output and not all("role" in item for _, item in numbered):
             yield numbered[0][0], [item for _, item in numbered]
         else:
@@ -36,9 +36,9 @@ def group_replies(messages: Sequence[Any]) -> Iterator[tuple[int, Any]]:
 
 
 def convert_sent(sent: object) -> list[Json]:
-    """Return a message with a `role` and a plain `text`, or one for each result that it holds. Raises ValueError.
+    """Convert to a message with a `role` and plain `text`, or to one message per result. Raises ValueError.
 
-    `sent` is an element from `group_replies`. The list is empty for an approval, which is not stored.
+    `sent` is an element from `group_replies`. Approvals are not stored, so they give an empty list.
     """
     if isinstance(sent, list):
         return [convert_reply(sent)]
@@ -65,7 +65,7 @@ def convert_sent(sent: object) -> list[Json]:
 
 
 def _find_plain_speech(sent: Json) -> str | None:
-    """Return the text of a message that needs no conversion. One that begins with a word has no leading reasoning."""
+    """Return the text of a message that needs no conversion. Text that starts with a word has no leading reasoning."""
     if tuple(sent) not in _PLAIN_FORMS or sent["role"] not in ("user", "assistant"):
         return None
     text = sent.get("text", sent.get("content"))
@@ -73,12 +73,12 @@ def _find_plain_speech(sent: Json) -> str | None:
 
 
 def _is_response(sent: Json) -> bool:
-    """Tell a model's whole response from a message that lacks its role: a response has no words at its top level."""
+    """Distinguish a whole model response, which has no top-level text, from a message that lacks a role."""
     return not any(isinstance(sent.get(name), str | list) for name in ("text", "content", "parts"))
 
 
 def _is_output_item(item: object) -> bool:
-    """Tell whether an item is the model's in OpenAI's Responses, such as `{"type": "function_call", …}`."""
+    """Return whether an item is model output in OpenAI's Responses API, such as `{"type": "function_call", …}`."""
     if not isinstance(item, dict) or not isinstance(kind := item.get("type"), str):
         return False
     if "role" in item:
@@ -87,7 +87,7 @@ def _is_output_item(item: object) -> bool:
 
 
 def _convert_input(sent: Json) -> list[Json]:
-    """Convert a message that is not the model's. Some APIs send results and decisions as a message's parts.
+    """Convert a message that is not from the model. Some APIs send results and decisions as message parts.
 
     - Anthropic: `{"role": "user", "content": [{"type": "tool_result", "tool_use_id": "t1", "content": "Paid."}]}`
     - Gemini: `{"role": "user", "parts": [{"function_response": {"name": "refund", "response": {…}}}]}`
@@ -102,7 +102,7 @@ def _convert_input(sent: Json) -> list[Json]:
     if all_parts and not parts:
         return denials
 
-    # If the message itself names a call, its parts are only what that tool has returned.
+    # If the message itself references a call, its parts are just the tool's return value.
     names_call = "tool_call_id" in fields or "tool_name" in fields
     if not names_call and any(map(is_result, parts)):
         if not all(map(is_result, parts)):
@@ -124,7 +124,7 @@ def _normalize_fields(sent: Json) -> Json:
 
 
 def _convert_tool_message(fields: Json, parts: Sequence[Mapping[str, Any]]) -> Json:
-    """Convert a message that is one result. Text parts are joined, and any other value becomes JSON."""
+    """Convert a message with one result. Text parts are joined, and any other value becomes JSON."""
     text_field = "content" if "content" in fields else "text"
     has_only_text_parts = bool(parts) and all(part.get("type") == "text" for part in parts)
     if text_field in fields and not has_only_text_parts:
@@ -137,14 +137,14 @@ def _convert_tool_message(fields: Json, parts: Sequence[Mapping[str, Any]]) -> J
 
 
 def _convert_denials(parts: Sequence[Mapping[str, Any]]) -> list[Json]:
-    """Return a message with the denials among parts, if there are any. An approval leaves its call open."""
+    """Return a message with any denials in `parts`. Approvals leave their call open."""
     denials = [part for part in parts if is_approval(part) and is_denied(part)]
     return [convert_message({"role": "tool", "content": denials})] if denials else []
 
 
 def _convert_result(result: Mapping[str, Any]) -> Json:
-    """Convert one result to a tool's message that names its call by id, or else by the tool's name."""
-    if "approval_request_id" in result:  # OpenAI's request for an approval is itself a call, which this answers.
+    """Convert one result to a tool message that references its call by id, or else by tool name."""
+    if "approval_request_id" in result:  # OpenAI's approval request is itself a call, and this is its result.
         decision = {name: result[name] for name in ("approve", "reason") if name in result}
         result = {"call_id": result["approval_request_id"], "output": decision}
 

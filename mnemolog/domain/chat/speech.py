@@ -10,14 +10,14 @@ from typing import Any
 from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED
 
 NO_WORDS = "\u2060"
-"""The stored content of a reply without text. A fact's content is never empty, and this character is invisible."""
+"""The stored content of a reply without text. Facts cannot have empty content, so we use an invisible character."""
 NEEDS_REPLY = "mnemolog.needs_reply"
-"""The metadata flag of 0.3.0 for a prompt that a guard may still block. It hides the prompt until the next message."""
+"""The flag that 0.3.0 set on a prompt that a guard could still block. It hides the prompt until the next message."""
 ABOUT_RULES = "mnemolog.about_rules"
-"""The metadata flag of a turn that sets, lists or drops a rule. As speech, it would repeat the rule and outlive it."""
+"""Flags a turn that sets, lists or drops a rule. If it counted as speech, it would repeat and outlive the rule."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
-# A context as mnemolog puts it into a prompt: `<recalled note="…">…</recalled>`. A block that was cut off ends at the
-# next empty line: a context has none.
+# Matches a context block: `<recalled note="…">…</recalled>`. A truncated block ends at the next empty line, because
+# contexts contain none.
 _RECALLED = re.compile(
     r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
 )
@@ -35,10 +35,10 @@ _PLACEHOLDER = re.compile(
 
 
 def extract_speech(row: Mapping[str, Any]) -> str:
-    """Return what a person or an assistant said in a message's row, or "" if the message is not speech.
+    """Return what the user or assistant said in a message, or "" if it is not speech.
 
-    Left out are other roles, tool calls, reasoning, placeholders for pictures, contexts that a caller has put in,
-    turns about rules, and replies that their provider broke off.
+    This excludes other roles, tool calls, reasoning, image placeholders, embedded contexts, turns about rules, and
+    interrupted replies.
     """
     if row["role"] not in _SPEAKING_ROLES:
         return ""
@@ -49,7 +49,7 @@ def extract_speech(row: Mapping[str, Any]) -> str:
 
 
 def needs_reply(row: Mapping[str, Any]) -> bool:
-    """Tell whether a message has the flag `NEEDS_REPLY`, and so is hidden until another message follows."""
+    """Return whether a message has the flag `NEEDS_REPLY`, and so is hidden until another message follows."""
     return _has_mark(row, NEEDS_REPLY)
 
 
@@ -84,7 +84,7 @@ def split_leading_reasoning(text: str) -> tuple[str, str]:
 
 
 def _strip_reasoning(text: str) -> str:
-    """Remove each pair of reasoning tags with its content. A lone tag within a sentence is a mention, and stays.
+    """Remove each pair of reasoning tags and its content. A lone tag inside a sentence is just a mention, and is kept.
 
     "<think>Hm.</think>Yes."  ->  "Yes."
     "Hm.</think>Yes."         ->  "Yes."
@@ -93,7 +93,7 @@ def _strip_reasoning(text: str) -> str:
     kept: list[str] = []
     start = 0  # the text before this index has been kept or dropped
     opening = None
-    backticks = counted_to = 0  # an odd number of backticks before a tag puts it within code
+    backticks = counted_to = 0  # an odd number of backticks means that a tag is inside code
     for tag in _REASONING_TAG.finditer(text):
         if not tag[1]:  # an opening tag
             opening = opening or tag
@@ -113,7 +113,7 @@ def _strip_reasoning(text: str) -> str:
 
 
 def _is_mention(text: str, tag: re.Match[str], *, is_in_code: bool) -> bool:
-    """Tell whether a lone closing tag is talked about: it stands between words, in code, or within quotes."""
+    """Return whether a lone closing tag is just being mentioned: between words, in code, or in quotes."""
     before, after = text[tag.start() - 1 : tag.start()], text[tag.end() : tag.end() + 1]
     if "\n" in (before, after):
         return False
@@ -121,7 +121,7 @@ def _is_mention(text: str, tag: re.Match[str], *, is_in_code: bool) -> bool:
 
 
 def _is_machinery(metadata: str | None) -> bool:
-    """Tell whether the metadata holds an item of the OpenAI Agents SDK that is not a message with words.
+    """Return whether the metadata contains an OpenAI Agents SDK item other than a text message.
 
     The item is JSON text within the JSON: `{"format": "openai-agents", "item": "{…}"}`.
     """
@@ -135,7 +135,7 @@ def _is_machinery(metadata: str | None) -> bool:
         return False
 
     kind = str(item.get("type", "message"))
-    if kind != "message":  # A caller's own metadata may have an `item`, too, such as a product with a type.
+    if kind != "message":  # A caller's metadata may also have an `item`, such as a product with a type.
         return '"openai-agents"' in metadata or kind == "reasoning" or kind.endswith(("_call", "_output"))
 
     parts = item.get("content")

@@ -1,9 +1,10 @@
 """Read the steps of a turn: replies that call tools, and the tools' results. A step is never the turn's answer.
 
-Any reply, also an answer, may hold calls that its SDK has finished. They are shown like steps, and never offered.
+Any reply, including an answer, may contain calls that its SDK has finished. These are shown like steps, but never
+offered.
 
-A *row* is a stored message, whose `metadata` is JSON text. A *note* is a hidden row without words that records what
-happened to a call. To *offer* a call is to hand it to the program to run. `call_states.py` has the states of a call.
+A *row* is a stored message, whose `metadata` is JSON text. A *note* is a hidden row without text that records what
+happened to a call. To *offer* a call is to hand it to the program to run. Call states are defined in `call_states.py`.
 """
 
 from __future__ import annotations
@@ -52,16 +53,16 @@ from mnemolog.domain.chat.result_messages import CALL_IDS, names_call, read_item
 from mnemolog.domain.chat.speech import NO_WORDS
 
 OWN_LIST = "mnemolog.own_list"
-"""The mark of a result whose program keeps its own list of messages, so that its model may have had only a part."""
-_MOST_CALL_IDS = 200  # the most results that are read from one message
+"""Marks a result whose program keeps its own message list, so its model may have seen only part of the history."""
+_MOST_CALL_IDS = 200  # the maximum number of results read from one message
 _MOST_CACHED_REPLIES = 50_000
 _has_calls: dict[int, bool] = {}
-"""A cache, since each turn asks this of each reply many times. Its keys are hashes, so it keeps no erased text."""
+"""Cached because each turn checks each reply many times. The keys are hashes, so no erased text is kept."""
 _Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
 class Call(NamedTuple):
-    """A tool call. `arguments` is JSON text, and `id` is "" if the model's API gives calls no ids."""
+    """A tool call. `arguments` is JSON text, and `id` is "" if the model's API does not assign call ids."""
 
     id: str
     name: str
@@ -82,16 +83,16 @@ class ErasedStep(NamedTuple):
 
 
 class TrackedCall(Generic[_Row]):
-    """A call with its reply, its result and its state. A result without any call is its own `reply`."""
+    """A call with its reply, result and state. A result without a call is its own `reply`."""
 
-    # Not a dataclass: each hook of a coding agent imports this module, and `dataclasses` is slow to import.
+    # Not a dataclass, because every coding agent hook imports this module, and `dataclasses` is slow to import.
     def __init__(self, reply: _Row, call: Call | None, result: _Row | None, state: State) -> None:
         self.reply = reply
         self.call = call
         self.result = result
         self.state = state
         self.other_holders = 0
-        """How many programs were handed the call and have not reported on it, besides the one that `state` is about."""
+        """How many other programs were handed the call and have not reported on it."""
 
     @property
     def may_have_run(self) -> bool:
@@ -101,17 +102,17 @@ class TrackedCall(Generic[_Row]):
     def apply(self, event: Event) -> None:
         """Advance the state."""
         if event == "start":
-            # The starting attempt was counted when it got the call. An attempt that it overtakes counts from now on.
+            # The starting attempt was counted when it received the call. Count the attempt that it overtakes instead.
             self.other_holders = max(self.other_holders - 1, 0)
             if self.state not in NOT_RUN:
                 self.other_holders += 1
-        elif event == "wait":  # The tool itself says that nobody has had an approval.
+        elif event == "wait":  # The tool itself reports that it has not been approved.
             self.other_holders = 0
         self.state = advance(self.state, event)
 
 
 def extract_calls(metadata: Mapping[str, Any] | None) -> list[Call]:
-    """Return the calls in a reply's metadata whose results its model awaits. An unfinished reply has none."""
+    """Return the calls in a reply's metadata that the model is waiting on. Unfinished replies have none."""
     if not metadata or UNFINISHED in metadata:
         return []
     item = _parse_item(metadata)
@@ -120,8 +121,8 @@ def extract_calls(metadata: Mapping[str, Any] | None) -> list[Call]:
 
 
 def extract_waiting_calls(metadata: Mapping[str, Any] | None) -> list[Call]:
-    """Return the calls in a reply's metadata that its program must run: not those that it has run or denied."""
-    # Counted, because a reply may have several equal calls without ids, of which only some have run.
+    """Return the calls in a reply's metadata that its program must still run, excluding finished or denied ones."""
+    # Use counts, because a reply may have several identical calls without ids, and only some may have run.
     finished = Counter(Call(**read_call(call)) for call, _ in pair_finished(list_items(metadata or {})))
     waiting = []
     for call in extract_calls(metadata):
@@ -133,12 +134,12 @@ def extract_waiting_calls(metadata: Mapping[str, Any] | None) -> list[Call]:
 
 
 def read_finished(row: Mapping[str, Any]) -> list[Finished]:
-    """Return the calls whose results a stored reply holds itself. They have run, even if the reply then broke off."""
+    """Return the calls whose results are in the stored reply itself. They ran, even if the reply was interrupted."""
     return list_finished(read_items(row)) if row["role"] == "ASSISTANT" else []
 
 
 def read_all_calls(row: Mapping[str, Any]) -> list[Call]:
-    """Return each call of a stored message that has run, or may have."""
+    """Return each call in a stored message that has run or may have run."""
     return [call for _, call, _ in pair_steps([row]) if call]
 
 
@@ -148,7 +149,7 @@ def read_calls(row: Mapping[str, Any]) -> list[Call]:
 
 
 def is_step(row: Mapping[str, Any]) -> bool:
-    """Tell whether a stored message is a tool's result, or a reply that calls a tool."""
+    """Return whether a stored message is a tool's result, or a reply that calls a tool."""
     if row["role"] != "ASSISTANT" or not row.get("metadata"):
         return bool(row["role"] == "TOOL")
 
@@ -161,20 +162,20 @@ def is_step(row: Mapping[str, Any]) -> bool:
 
 
 def is_unfinished(row: Mapping[str, Any]) -> bool:
-    """Tell whether a stored reply has broken off, so that it is neither a step nor an answer."""
+    """Return whether a stored reply was interrupted, and so is neither a step nor an answer."""
     metadata = row.get("metadata") or ""
     return UNFINISHED in metadata and UNFINISHED in json.loads(metadata)  # the substring test saves parsing most rows
 
 
 def get_call_key(metadata: Mapping[str, Any] | None) -> str | None:
-    """Return the id of the call that a result's metadata names, or else the name of its tool."""
+    """Return the call id that a result's metadata references, or else its tool name."""
     metadata = metadata or {}
     key = metadata.get("tool_call_id") or metadata.get("tool_name") or _parse_item(metadata).get("call_id")
     return str(key) if key else None
 
 
 def read_erased_step(row: Mapping[str, Any]) -> ErasedStep | None:
-    """Return what a note says of an erased call or result, or None for any other message."""
+    """Read the erased call or result that a note describes, or return None for other messages."""
     if ERASED_STEP not in (row.get("metadata") or ""):
         return None
     match json.loads(row["metadata"]).get(ERASED_STEP):
@@ -185,23 +186,23 @@ def read_erased_step(row: Mapping[str, Any]) -> ErasedStep | None:
 
 
 def find_failure(result: Mapping[str, Any]) -> Failure | None:
-    """Return the failure of a result that `pair_steps` has yielded, or None."""
+    """Return the failure of a result from `pair_steps`, or None."""
     metadata = json.loads(result["metadata"] or "{}")
     return read_failure(_parse_item(metadata) or metadata)
 
 
 def is_move(row: Mapping[str, Any]) -> bool:
-    """Tell whether a stored message lets tools run: a reply with calls, or the note that they start again."""
+    """Return whether a stored message lets tools run, as a reply with calls or a note that restarts them does."""
     return is_step(row) if row["role"] == "ASSISTANT" else read_event(row) == "start"
 
 
 def read_event(row: Mapping[str, Any]) -> object:
-    """Return what a note says of its turn's calls: "offer", or an event of `call_states.py`. Otherwise None."""
+    """Return a note's event ("offer", or one from `call_states.py`), or None for other messages."""
     return _read_note(row).get("event")
 
 
 def read_attempt(row: Mapping[str, Any]) -> str:
-    """Return the id of the attempt that has stored a move or a note, or "" for a program's own loop."""
+    """Return the id of the attempt that stored a move or note, or "" for a program's own loop."""
     return str(json.loads(row.get("metadata") or "{}").get(ATTEMPT, ""))
 
 
@@ -213,14 +214,15 @@ def pair_steps(turn: Sequence[_Row]) -> Iterator[tuple[_Row, Call | None, _Row |
 def track_calls(
     turn: Sequence[_Row], others: Sequence[_Row] = (), approved_key: str | None = None
 ) -> list[TrackedCall[_Row]]:
-    """Return a turn's calls in their order, each with its state. `others` are the later rows of other turns.
+    """Return a turn's calls in order, each with its state. `others` contains later rows from other turns.
 
-    A result belongs to the oldest open call with its key, or to the oldest of all if it names none. A withdrawn call
-    comes later, since it may never have been offered, and one that waits or was given up comes last.
+    A result belongs to the oldest open call with its key, or to the oldest open call if it has no key. Withdrawn calls
+    are tried next, because they may never have been offered, and waiting or abandoned calls are tried last.
 
-    A result that is a part of a message comes as a copy of that row, with only its own text and failure.
+    A result that is part of a message is returned as a copy of that row, with only its own text and failure.
 
-    A call whose idempotency key is `approved_key` begins as "resumed": releases up to 0.7.0 left no note of waiting.
+    A call whose idempotency key is `approved_key` starts as "resumed", because releases up to 0.7.0 did not record
+    waiting.
     """
     tracker: _Tracker[_Row] = _Tracker(approved_key)
     later_ids = {row["id"] for row in others}
@@ -230,7 +232,7 @@ def track_calls(
         else:
             tracker.add(row)
 
-    # An edit or an undo of the reply, or of the turn's question, stops the call.
+    # Editing or undoing the reply, or the turn's question, stops the call.
     for tracked in tracker.calls:
         if tracked.reply.get("withdrawn") or (turn[0]["role"] == "USER" and turn[0].get("withdrawn")):
             tracked.apply("stop")
@@ -244,10 +246,10 @@ class _Tracker(Generic[_Row]):
         self.calls: list[TrackedCall[_Row]] = []
         self._approved_key = approved_key
         self._current: list[tuple[Call, TrackedCall[_Row]]] = []
-        """The calls of the last reply, and the earlier ones that are open."""
+        """The last reply's calls, and any earlier ones that are still open."""
         self._by_key: dict[tuple[str | None, bool], deque[TrackedCall[_Row]]] = defaultdict(deque)
-        """By each key that a result may name, and by whether the call is withdrawn."""
-        # The newest row for which `is_move` holds; its attempt has taken over the turn.
+        """The calls, indexed by each key that a result may use and by whether they are withdrawn."""
+        # The latest row for which `is_move` is true. Its attempt now owns the turn.
         self._last_move: Mapping[str, Any] = {}
 
     def add(self, row: _Row) -> None:
@@ -263,14 +265,14 @@ class _Tracker(Generic[_Row]):
             self._last_move = row
 
     def add_later_calls(self, row: _Row) -> None:
-        """Apply the calls in a row of a later turn, which may have made up for open ones."""
+        """Apply the calls in a later turn's row, which may supersede open ones."""
         open_calls = [(call, tracked) for call, tracked in self._current if tracked.state in OPEN]
         if not open_calls:
             return
 
         later_calls = [call for call, _ in _list_calls_in(row)]
         names = {call.name for call in later_calls}
-        # Without a question's id, an idempotency key compares only the tool and its parsed arguments.
+        # Without a question id, the idempotency key only depends on the tool and its parsed arguments.
         keys = {make_key("", call.name, call.arguments) for call in later_calls}
         for call, tracked in open_calls:
             if call.name in names:
@@ -280,7 +282,7 @@ class _Tracker(Generic[_Row]):
         """Apply a note such as `{"event": "wait", "of": <hash of a call's key>}`. Without `of`, any call matches."""
         note = _read_note(row)
         calls = [tracked for call, tracked in self._current if note.get("of") in (None, hash_call_key(call.key))]
-        # An overtaken attempt cannot say that a call has not run, since the other attempt may be running it.
+        # An overtaken attempt cannot report that a call has not run, because the other attempt may be running it.
         is_last_mover = read_attempt(row) == read_attempt(self._last_move)
         held = [*filter(_awaits_result, calls)] if is_last_mover else []
 
@@ -291,7 +293,7 @@ class _Tracker(Generic[_Row]):
             case "offer":
                 for tracked in calls:
                     tracked.other_holders += 1
-            # Calls without ids share a key. They run in order, so the first one waits, and the last one is skipped.
+            # Calls without ids share a key. They run in order, so "wait" applies to the first and "skip" to the last.
             case "wait" if held:
                 held[0].apply("wait")
             case "skip" if held:
@@ -300,19 +302,19 @@ class _Tracker(Generic[_Row]):
                 pass
 
     def _add_reply(self, row: _Row) -> None:
-        """Tell the earlier calls that the model has gone on, and start tracking this reply's calls."""
+        """Apply the "reply" event to earlier calls, and start tracking this reply's calls."""
         if self._current and _is_reply(row):
             for _, tracked in self._current:
                 tracked.apply("reply")
             self._current = [(call, tracked) for call, tracked in self._current if tracked.state in OPEN]
-        else:  # An unfinished reply may hold calls that its SDK has run.
+        else:  # An unfinished reply may contain calls that its SDK ran.
             self.add_later_calls(row)
 
         for call, result in _list_calls_in(row):
             tracked = TrackedCall(row, call, result, "done" if result else self._choose_first_state(row, call))
             self.calls.append(tracked)
             self._current.append((call, tracked))
-            for key in {None, call.id, call.name}:  # None is the key of a result that names no call
+            for key in {None, call.id, call.name}:  # None is the key for results that reference no call
                 self._by_key[key, bool(row.get("withdrawn"))].append(tracked)
 
     def _choose_first_state(self, row: _Row, call: Call) -> State:
@@ -321,7 +323,7 @@ class _Tracker(Generic[_Row]):
         return "running"
 
     def _add_results(self, row: _Row) -> None:
-        """Give each result to its call. A result whose call is not found is listed by itself."""
+        """Attach each result to its call. Results without a matching call are listed on their own."""
         for nth, (key, result) in enumerate(_list_results_in(row)):
             is_given_up = result["content"] == GIVEN_UP
             if tracked := self._find_call(key):
@@ -354,7 +356,7 @@ def _awaits_result(tracked: TrackedCall[_Row]) -> bool:
 
 
 def _is_reply(row: Mapping[str, Any]) -> bool:
-    """Tell whether a model has gone on with a message. An empty or unfinished reply leaves the turn as it was."""
+    """Return whether the model continued with this message. Empty or unfinished replies don't change the turn."""
     return row["role"] == "ASSISTANT" and (row["content"] != NO_WORDS or is_step(row)) and not is_unfinished(row)
 
 
@@ -364,11 +366,11 @@ def _read_note(row: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _add_other_outcomes(turn: Sequence[_Row], calls: Sequence[TrackedCall[_Row]]) -> list[TrackedCall[_Row]]:
-    """Close the open calls that were denied, or whose result is erased. Then add the notes of erased calls."""
+    """Close the open calls that were denied or whose result was erased, and add the notes for erased calls."""
     denials = _find_denials(turn) if any(tracked.result is None for tracked in calls) else {}
     notes = {(erased.reply, erased.place): row for row in turn if (erased := read_erased_step(row))}
 
-    # A note names its call by the reply's id and the call's index in that reply.
+    # A note identifies its call by the reply's id and the call's index in that reply.
     next_places = Counter[str]()
     for tracked in calls:
         note = notes.pop((tracked.reply["id"], next_places[tracked.reply["id"]]), None)
@@ -380,7 +382,7 @@ def _add_other_outcomes(turn: Sequence[_Row], calls: Sequence[TrackedCall[_Row]]
 
 
 def _list_calls_in(row: _Row) -> list[tuple[Call, _Row | None]]:
-    """Return the calls of a message, each with its result if the message has that, too."""
+    """Return a message's calls, each with its result if the message also contains that."""
     if row["role"] != "ASSISTANT" or not row.get("metadata"):
         return []
     metadata = json.loads(row["metadata"])
@@ -389,7 +391,7 @@ def _list_calls_in(row: _Row) -> list[tuple[Call, _Row | None]]:
 
 
 def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
-    """Return the results in a tool's message, each with its call's key. That is None if it names no call."""
+    """Return the results in a tool message, each with its call's key, or None if it references no call."""
     if row["role"] != "TOOL" or read_erased_step(row):
         return []
     metadata = json.loads(row["metadata"] or "{}")
@@ -397,7 +399,7 @@ def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
     if items and all(map(is_approval, items)):
         return []
 
-    # Each result is a part of the message, or else the message's text is the result of every call that it names.
+    # Each result is a part of the message. Otherwise, the message's text is the result for every call it references.
     results = [] if names_call(metadata) else [*filter(is_result, items)][:_MOST_CALL_IDS]
     if results:
         return [(get_key(result) or None, _make_result(row, read_outcome(result))) for result in results]
@@ -406,7 +408,7 @@ def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
 
 
 def _find_denials(turn: Sequence[_Row]) -> dict[str, _Row]:
-    """Return a result for each call that a person has denied. Vercel's SDK writes its own only in its next run."""
+    """Return a result for each call that a user denied, because Vercel's SDK only writes one in its next run."""
     items = [(row, item) for row in turn for item in read_items(row)]
     call_ids = link_approvals(item for _, item in items)
     return {
@@ -422,7 +424,7 @@ def _make_result(row: _Row, outcome: Outcome) -> _Row:
 
 
 def _parse_item(metadata: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the item of the OpenAI Agents SDK that a message holds as JSON text, or an empty mapping."""
+    """Parse the OpenAI Agents SDK item in a message's metadata, or return an empty mapping."""
     if metadata.get("format") == "openai-agents":
         with suppress(KeyError, TypeError, ValueError, RecursionError):
             if isinstance(item := json.loads(metadata["item"]), dict):

@@ -1,12 +1,12 @@
 """Group the messages of a conversation into turns.
 
-1. A turn begins with a message of the user: its question.
-2. A reply belongs to the question that it names. Any other message belongs to the last question before it.
-3. A pending message is hidden until a step, a note or an answer names it. Those of one batch are accepted together.
-4. Any later message can accept a batch, too. That is for a question which has reached its model, but got no reply.
+1. A turn starts with a user message, called its question.
+2. A reply belongs to the question that it references. Any other message belongs to the last question before it.
+3. A pending message is hidden until a step, note or answer references it. Messages in one batch are accepted together.
+4. Any later message can also accept a batch. This covers questions that reached the model but got no reply.
 
-A *step* is a reply with a tool call, or a tool's result. A *note* is a hidden message without words, which mnemolog
-stores for its own bookkeeping.
+A *step* is a reply with a tool call, or a tool result. A *note* is a hidden message without text, which mnemolog uses
+for bookkeeping.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.chat.steps import is_step
 
 PENDING = "mnemolog.pending"
-"""The metadata key of a message that a guard may still stop: true, or the name of its batch."""
+"""The metadata key for a message that a guard may still block. Its value is true, or the name of its batch."""
 ACCEPTS = "mnemolog.accepts"
-"""The metadata key of a message that accepts the batch of pending messages with this name."""
+"""The metadata key that names the batch of pending messages which a message accepts."""
 FOLLOWS = "mnemolog.follows"
-"""The metadata key of a relayed question for the message that stood before it in its request."""
+"""The metadata key that records which message preceded a relayed question in its request."""
 _Item = TypeVar("_Item")
 _Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
 class Link(NamedTuple):
-    """The fields of a message that decide its turn. `question` is the id of the message that it answers."""
+    """The fields that determine a message's turn. `question` is the id of the message that it answers."""
 
     id: str
     number: int | None
@@ -44,14 +44,14 @@ class _Turn(NamedTuple, Generic[_Item]):
 
 
 def split_turns(rows: Sequence[_Row]) -> list[list[_Row]]:
-    """Return the turns of messages that are given in the order of storing."""
+    """Group messages, given in storage order, into turns."""
     return _split(rows, lambda row: Link(row["id"], row.get("number"), row["role"], row.get("question")))
 
 
 def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[_Item]:
     """Move each reply under its question.
 
-    A reply is stored after later questions if turns overlap, or if it was regenerated.
+    A reply can be stored after later questions if turns overlap or it was regenerated.
     """
     return [item for turn in _split(items, describe) for item in turn]
 
@@ -62,7 +62,7 @@ def order_rows(rows: Sequence[_Row]) -> list[_Row]:
 
 
 def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[list[_Item]]:
-    """Group items by their question. Replies to questions from before the first item come first."""
+    """Group items by their question. Replies to questions that precede the first item come first."""
     links = [describe(item) for item in items]
     turns: dict[str, _Turn[_Item]] = {}
     older_turns: dict[str, list[_Item]] = {}
@@ -80,22 +80,22 @@ def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[li
         elif question in older_turns or _is_before_first(question, links, index):
             older_turns.setdefault(question, []).append(item)
         else:
-            # If the question was erased before an import, its id has no true timestamp.
+            # If the question was erased before an import, its id has no real timestamp.
             _insert_turn(turns, question, _Turn(_get_timestamp(min(question, link.id)), [item]))
 
     return [*(older_turns[question] for question in sorted(older_turns)), *(turn.items for turn in turns.values())]
 
 
 def _get_timestamp(identifier: str) -> str:
-    """Return the start of an id, which is its time in ms."""
+    """Return the prefix of an id that encodes its time in ms."""
     return identifier[: len("00000000-0000")]
 
 
 def _is_before_first(question: str, links: Sequence[Link], reply_index: int) -> bool:
-    """Tell whether a reply's missing question precedes the first message. Otherwise it was erased from among them.
+    """Return whether a reply's missing question precedes the first message, rather than having been erased.
 
-    The ids of one batch or import share their timestamp. Then a gap in the numbers just before the reply decides. An
-    export has no numbers, and needs none, since it has the whole conversation.
+    Ids from one batch or import share a timestamp, so we then check for a gap in the numbers just before the reply.
+    Exports have no numbers, but don't need them because they contain the whole conversation.
     """
     asked, began = _get_timestamp(question), _get_timestamp(links[0].id)
     if asked != began:
@@ -106,7 +106,7 @@ def _is_before_first(question: str, links: Sequence[Link], reply_index: int) -> 
 
 
 def _insert_turn(turns: dict[str, _Turn[_Item]], erased_question: str, turn: _Turn[_Item]) -> None:
-    """Add a turn where its question stood. At the end, a late reply would seem to answer a later question."""
+    """Insert a turn at its erased question's position, so that its replies don't appear to answer a later question."""
     later_turns = []
     while turns and next(reversed(turns.values())).began > turn.began:
         later_turns.append(turns.popitem())
@@ -116,7 +116,7 @@ def _insert_turn(turns: dict[str, _Turn[_Item]], erased_question: str, turn: _Tu
 
 
 def get_pending_batch(row: Mapping[str, Any]) -> str | None:
-    """Return the name of a pending message's batch, which for a single message is its id. None for other messages."""
+    """Return a pending message's batch name (its id if it is alone), or None for other messages."""
     batch = read_metadata(row, PENDING)
     if batch is True:
         batch = row["id"]
@@ -148,7 +148,7 @@ def _is_empty_reply(row: Mapping[str, Any]) -> bool:
 
 
 def list_speaking(rows: Sequence[_Row]) -> list[_Row]:
-    """Return the rows whose words count: none that is withdrawn, and no step of a question that is."""
+    """Return the rows that count as speech, excluding withdrawn rows and the steps of withdrawn questions."""
     abandoned_steps: set[str] = set()
     for turn in split_turns(rows):
         if turn[0]["role"] == "USER" and turn[0].get("withdrawn"):
@@ -157,6 +157,6 @@ def list_speaking(rows: Sequence[_Row]) -> list[_Row]:
 
 
 def drop_pending(rows: Sequence[_Row]) -> list[_Row]:
-    """Return the rows without the pending messages that none of them accepts."""
+    """Remove the pending messages that none of the rows accepts."""
     pending_ids = find_pending(rows)
     return [row for row in rows if row["id"] not in pending_ids]

@@ -1,1 +1,1 @@
-"""Rules about plain texts: encodings, normal forms, plurals, and masking secrets."""
+"""Plain text handling: encodings, normalisation, plurals and secret masking."""

@@ -1,8 +1,8 @@
 """Unicode normalisation that avoids quadratic running time.
 
-`unicodedata.normalize` orders the combining marks on a letter by insertion sort, while holding the GIL. Long runs of
-marks are therefore sorted beforehand, which does not change the result. A very long text is composed in slices, between
-which other threads run.
+`unicodedata.normalize` orders combining marks with insertion sort while holding the GIL, so we presort long runs of
+marks, which does not change the result. Very long texts are composed in slices, so that other threads can run in
+between.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Literal
 
-# Combining marks are never word characters. Two half-width Japanese signs are, and decompose into marks.
+# Combining marks are never word characters, but two half-width Japanese signs are, and decompose into marks.
 _POSSIBLE_MARKS = re.compile(r"[\W\uff9e\uff9f]{64,}")
 _Form = Literal["NFC", "NFD", "NFKC", "NFKD"]
 _DECOMPOSED: dict[_Form, _Form] = {"NFC": "NFD", "NFD": "NFD", "NFKC": "NFKD", "NFKD": "NFKD"}
 _SLICE_CHARACTERS = 50_000
 SPACE = re.compile(" ")
-"""No word goes on over a space, and a space is never composed with the character before it."""
+"""Spaces are safe split points, because they end words and never combine with the previous character."""
 
 
 def normalize_unicode(form: _Form, text: str) -> str:
@@ -27,7 +27,7 @@ def normalize_unicode(form: _Form, text: str) -> str:
     if text.isascii():
         return text
     if len(text) > _SLICE_CHARACTERS:
-        # One character can become 18, with spaces among them. So the slices are cut from the decomposed text.
+        # One character can expand to 18, including spaces, so slice the text after decomposing it.
         starts = range(0, len(text), _SLICE_CHARACTERS)
         text = "".join(_normalize_slice(_DECOMPOSED[form], text[start : start + _SLICE_CHARACTERS]) for start in starts)
         return "".join(_normalize_slice(form, part) for part in iterate_slices(text, SPACE))
@@ -35,9 +35,9 @@ def normalize_unicode(form: _Form, text: str) -> str:
 
 
 def iterate_slices(text: str, border: re.Pattern[str]) -> Iterator[str]:
-    """Yield a long text in slices that end where `border` matches, and a short text whole.
+    """Split a long text into slices that end where `border` matches. Short texts are yielded whole.
 
-    `re`, `unicodedata` and `str` hold the GIL for a whole call, so work in a thread must call them for each slice.
+    `re`, `unicodedata` and `str` hold the GIL for a whole call, so threads must process one slice at a time.
     """
     start = 0
     while len(text) - start > _SLICE_CHARACTERS and (end := border.search(text, start + _SLICE_CHARACTERS)):

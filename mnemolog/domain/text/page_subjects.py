@@ -1,20 +1,20 @@
-"""The subjects of imported pages and table rows, on which their import and their recall agree."""
+"""Definitions of page and table row subjects, shared by the importer and recall."""
 
 from __future__ import annotations
 
 import re
 
 LABEL_COLUMNS = ("title", "question", "questions")
-"""The columns of a table that begin the text of a shared row wherever they are, and without their names."""
+"""Columns that always start a shared row's text, wherever they are in the table, and without their names."""
 SUBJECT = "imported_subject"
-"""Metadata of a shared row: the words before its own text. Releases up to 0.7.0 did not store it."""
+"""The metadata key for the words before a shared row's own text. Releases up to 0.7.0 did not store it."""
 _FOLDER_PAGES = frozenset(("index", "_index", "readme", "page", "+page"))
-"""The names that site generators give to the page of a folder."""
+"""The file names that site generators use for a folder's index page."""
 _GENERAL_NAMES = frozenset(("memory", "memories", "note", "notes", "untitled", "user", "agents", "claude", "gemini"))
 _NOTION_ID = re.compile(r" [0-9a-f]{32}$")
 
 
 def name_subject(stem: str, folder: str = "") -> str:
-    """Return the subject that a file's name gives to its text, or "" for a general name such as `MEMORY`."""
+    """Derive a subject from a file name, or return "" for a generic name such as `MEMORY`."""
     name = _NOTION_ID.sub("", folder if stem.casefold() in _FOLDER_PAGES else stem)
     return "" if name.casefold() in _GENERAL_NAMES else name

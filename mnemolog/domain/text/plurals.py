@@ -1,4 +1,4 @@
-"""Counts with the right plural, for messages and command output."""
+"""Format counts with the correct plural, for messages and command output."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from itertools import groupby
 
 
 def format_count(count: int, noun: str) -> str:
-    """Return a count with its noun, such as `1 memory` or `1,200 memories`. The noun is singular and regular."""
+    """Format a count, such as `1 memory` or `1,200 memories`. `noun` must be singular, with a regular plural."""
     if count == 1:
         return f"1 {noun}"
     if noun.endswith("y") and not noun.endswith(("ay", "ey", "oy")):

@@ -1,1 +1,1 @@
-"""The message formats of model APIs. Clients and the service read them by the same rules."""
+"""The message formats of model APIs, parsed the same way by clients and the service."""

@@ -1,9 +1,9 @@
-"""Set breakpoints where a prompt's stable part ends, for caches that are written only there.
+"""Add breakpoints at the end of a prompt's stable prefix, for providers that only cache at breakpoints.
 
-1. No later request repeats a question together with its context. So the breakpoint that a provider sets at a request's
-   end serves only the steps of that turn.
-2. The breakpoints go on the two questions before the newest: the cache is read at the older, and written at the newer.
-   OpenAI takes no breakpoint on an answer.
+1. A question is never resent with its context, so the breakpoint that a provider adds at the end of a request only
+   helps that turn's steps.
+2. We mark the two questions before the latest one. The cache is read at the older and written at the newer. OpenAI does
+   not allow breakpoints on answers.
 
 A breakpoint is a field of a part: `{"type": "text", "text": "…", "cache_control": {"type": "ephemeral"}}`.
 """
@@ -17,17 +17,17 @@ from typing import Any, Literal
 from mnemolog.domain.chat.model_apis.roles import find_roles
 
 Outcome = Literal["marked", "unnamed", "no-room"]
-"""Whether a request's history has a breakpoint. If not, the request names no cache, or has no room left."""
+"""Whether a request's history has a breakpoint. If not, the request does not enable caching or has no room left."""
 
 _OPENAIS_OPTIONS = "prompt_cache_options"
-"""The field by which a request names OpenAI's cache. Older models reject it, and any breakpoint."""
+"""The field that enables OpenAI's cache. Older models reject both this field and breakpoints."""
 _CLAUDES_FIELD, _OPENAIS_FIELD = "cache_control", "prompt_cache_breakpoint"
 _MOST_BREAKPOINTS, _CACHED_QUESTIONS = 4, 2  # Claude's limit for a request, and rule 2
 _AT_THE_TOOLS = -1  # A *place* is a message's index. Tools come before all messages.
 
 
 def add_history_breakpoints(messages: Sequence[Any], fields: Mapping[str, Any]) -> list[Any]:
-    """Return the messages with a breakpoint's `fields` on the last text of each of the two previous questions."""
+    """Add a breakpoint's `fields` to the last text of each of the two previous questions."""
     changed = list(messages)
     for place in _find_previous_questions(messages):
         changed[place] = _add_breakpoint(messages[place], fields)
@@ -35,10 +35,10 @@ def add_history_breakpoints(messages: Sequence[Any], fields: Mapping[str, Any]) 
 
 
 def add_request_breakpoints(body: Mapping[str, Any], text_type: str = "text") -> tuple[list[Any], Outcome | None]:
-    """Return a request's messages with breakpoints, and the outcome, which is None for a first question.
+    """Return a request's messages with breakpoints added, and the outcome (None for a first question).
 
-    The breakpoints are of the kind that the request itself names, since a provider may reject any other field. A
-    plain text becomes a part of `text_type`, which is `input_text` in OpenAI's Responses.
+    The breakpoints are of the kind that the request already uses, because providers may reject any other field. Plain
+    text becomes a part of `text_type`, which is `input_text` in OpenAI's Responses API.
     """
     messages = list(body["messages"])
     places = _find_previous_questions(messages)
@@ -55,7 +55,7 @@ def add_request_breakpoints(body: Mapping[str, Any], text_type: str = "text") ->
     room = max(_MOST_BREAKPOINTS - len(breakpoints), 0)
     new_places = [place for place in places if place not in taken_places][:room]
     for place in new_places:
-        # Claude rejects a breakpoint that expires sooner than a later one, so each copies the next.
+        # Claude rejects a breakpoint that expires sooner than a later one, so copy the next one's settings.
         later_values = (value for other, value in breakpoints if other > place)
         fields = {"type": text_type, name: next(later_values, breakpoints[-1][1])}
         messages[place] = _add_breakpoint(messages[place], fields)
@@ -63,7 +63,7 @@ def add_request_breakpoints(body: Mapping[str, Any], text_type: str = "text") ->
 
 
 def add_openai_breakpoints(messages: Sequence[Any], settings: Iterable[object], text_type: str) -> list[Any]:
-    """Return the messages with breakpoints if one of a framework's groups of `settings` names OpenAI's cache."""
+    """Add breakpoints to the messages if any of a framework's `settings` groups enables OpenAI's cache."""
     for group in settings:
         if isinstance(group, Mapping) and group.get(_OPENAIS_OPTIONS) is not None:
             changed, _ = add_request_breakpoints(
@@ -74,9 +74,9 @@ def add_openai_breakpoints(messages: Sequence[Any], settings: Iterable[object], 
 
 
 def _find_previous_questions(messages: Sequence[Any]) -> list[int]:
-    """Return, for the two questions before the newest, the index of their last message with a text, latest first.
+    """Return the index of the last text message in each of the two previous questions, latest first.
 
-    Consecutive messages of the user count as one question.
+    Consecutive user messages count as one question.
     """
     roles = find_roles(messages)
     questions = [list(places) for role, places in groupby(roles, roles.get) if role == "user"]
@@ -90,7 +90,7 @@ def _find_previous_questions(messages: Sequence[Any]) -> list[int]:
 
 
 def _list_breakpoints(body: Mapping[str, Any], name: str) -> list[tuple[int, Any]]:
-    """Return the place and the value of each breakpoint of one kind that a request has, or asks for at its end."""
+    """Return the position and value of each breakpoint of one kind, including an implicit one at the end."""
     holders = [(_AT_THE_TOOLS, tool) for tool in _get_list(body, "tools")]
     holders += [(_AT_THE_TOOLS, tool.get("function")) for _, tool in holders if isinstance(tool, Mapping)]
     for place, message in enumerate(body["messages"]):
@@ -108,14 +108,14 @@ def _list_breakpoints(body: Mapping[str, Any], name: str) -> list[tuple[int, Any
 
 
 def _find_openais_end(body: Mapping[str, Any], *, has_breakpoints: bool) -> dict[str, str] | None:
-    """Return the breakpoint that OpenAI sets by itself. None if that is off, or the model may lack it."""
+    """Return OpenAI's implicit breakpoint, or None if it is disabled or the model may not support it."""
     options = body.get(_OPENAIS_OPTIONS)
     is_implicit = options.get("mode") != "explicit" if isinstance(options, Mapping) else has_breakpoints
     return {"mode": "explicit"} if is_implicit else None
 
 
 def _add_breakpoint(message: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a message with a breakpoint on its last text. A part of the caller's keeps its own fields."""
+    """Add a breakpoint to a message's last text, preserving any fields that the caller set on that part."""
     if isinstance(message["content"], str):
         return {**message, "content": [{"type": "text", "text": message["content"], **fields}]}
 
@@ -131,7 +131,7 @@ def _list_parts(message: Mapping[str, Any]) -> list[Any]:
 
 
 def _has_text(part: Any) -> bool:
-    """Tell whether a part can take a breakpoint. Claude rejects one on a blank text."""
+    """Return whether a part can have a breakpoint. Claude rejects them on blank text."""
     return isinstance(part, Mapping) and isinstance(text := part.get("text"), str) and bool(text.strip())
 
 

@@ -1,8 +1,7 @@
 """Find the tool calls that a program must run before its model can answer.
 
-APIs keep adding kinds of tool calls, so a part is judged by its form: it names a tool or has an id for the result, is
-not flagged as the provider's own tool, and has no result in the same reply. A hosted web search is thus part of an
-answer.
+APIs keep adding kinds of tool calls, so we recognise them by structure. A call has a tool name or result id, is not
+flagged as a provider-run tool, and has no result in the same reply. A hosted web search is therefore part of an answer.
 
     Chat Completions  {"id": "c1", "type": "function", "function": {"name": "pay", "arguments": "{…}"}}
     Responses         {"type": "function_call", "call_id": "c1", "name": "pay", "arguments": "{…}"}
@@ -22,13 +21,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 Item = Mapping[str, Any]
-"""A call, a result or another part of a reply, in the form of its API."""
+"""A call, result or other part of a reply, in its API's format."""
 
 CALL_FIELDS = ("tool_calls", "toolCalls", "function_call", "functionCall", "invalid_tool_calls")
 LOST_ARGUMENTS = "mnemolog.lost_arguments"
-"""The mark of a step whose arguments were too large to store. Its calls may have run, but cannot be offered again."""
+"""Marks a step whose arguments were too large to store. Its calls may have run, but cannot be offered again."""
 NEXT_STEP: Item = {"type": "step-start"}
-"""Vercel's AI SDK runs tools itself, and begins each further request to the model with this part."""
+"""Vercel's AI SDK runs tools itself, and starts each subsequent model request with this part."""
 
 # The end of a type such as `function_call`, `tool_use`, `tool_call_chunk` or `mcp_approval_request`.
 _CALL_WORD = r"(?:[._-](?:call|use)|approval_request)(?:[._-](?:chunk|delta))?$"
@@ -40,11 +39,11 @@ _RESULT_HOLDER = re.compile(r"(?:tool|function)_?(?:result|response)", re.IGNORE
 _RESULT_TYPE = re.compile(r"(?:result|output|response)$|^tool-(?:output-|(?:input-)?error$)")
 _HOSTED_TYPE = re.compile("server|hosted|mcp")  # as in `server_tool_use` or `mcp_call`
 
-# What the APIs call a call's id, its arguments and a result's content. The first that is found counts.
+# The field names that APIs use for a call's id, arguments and result content. The first one found is used.
 _LINK_FIELDS = ("call_id", "tool_call_id", "toolCallId", "toolUseId", "tool_use_id")
 _ARGUMENT_FIELDS = ("arguments", "input", "args", "action", "actions", "operation", "parameters")
 _CONTENT_FIELDS = ("content", "response", "output", "result", "errorText", "error")
-# If a built-in tool's call has no field for its arguments, all its fields but these are the arguments.
+# If a built-in tool's call has no arguments field, all fields except these are its arguments.
 _ENVELOPE_FIELDS = frozenset(
     (*_LINK_FIELDS, *_ARGUMENT_FIELDS, "id", "type", "name", "index", "status", "execution", "caller", "created_by")
 )
@@ -53,7 +52,7 @@ _ENVELOPE_FIELDS = frozenset(
 def list_calls(metadata: Mapping[str, Any]) -> list[dict[str, str]]:
     """Return the `id`, `name` and `arguments` of each call in the metadata of a converted message.
 
-    `id` is "" where an API has none. `arguments` is JSON text, unless the model wrote it wrongly or was cut off.
+    `id` is "" if the API has none. `arguments` is JSON text, unless the model's output was invalid or truncated.
     """
     calls = [read_call(call) for call in list_field_calls(metadata) if not _is_hosted(call)]
     if isinstance(parts := metadata.get("parts"), list):
@@ -63,7 +62,7 @@ def list_calls(metadata: Mapping[str, Any]) -> list[dict[str, str]]:
 
 
 def format_call(call: Mapping[str, str]) -> dict[str, Any]:
-    """Return a call of `list_calls` as an element of OpenAI's `tool_calls`."""
+    """Convert a call from `list_calls` to an element of OpenAI's `tool_calls`."""
     return {"id": call["id"], "type": "function", "function": {"name": call["name"], "arguments": call["arguments"]}}
 
 
@@ -84,7 +83,7 @@ def list_items(metadata: Mapping[str, Any]) -> list[Item]:
 
 
 def unwrap(part: Any) -> Item:
-    """Return a part in a form with a `type`. Gemini and Bedrock have none, but name the part's field after it."""
+    """Normalise a part so that it has a `type`. Gemini and Bedrock use the field name instead."""
     if not isinstance(part, Mapping):
         return {}
     if part.get("type") == "non_standard" and isinstance(value := part.get("value"), Mapping):  # LangChain's envelope.
@@ -99,41 +98,41 @@ def unwrap(part: Any) -> Item:
 
 
 def is_call(item: Item) -> bool:
-    """Tell whether a part is a tool call, whether the program or the provider runs it."""
+    """Return whether a part is a tool call, whether the program or the provider runs it."""
     # A tool part of Vercel's UI messages has the tool's name in its type.
     return bool(_CALL_TYPE.search(_get_type(item))) or ("toolCallId" in item and ("input" in item or "state" in item))
 
 
 def is_result(item: Item) -> bool:
-    """Tell whether a part or a message is the result of a call."""
+    """Return whether a part or a message is the result of a call."""
     if "state" in item or is_approval(item):
         return False
     return item.get("role") == "tool" or bool(_RESULT_TYPE.search(_get_type(item)))
 
 
 def find_content_field(result: Item) -> str:
-    """Return the name of the field in which a result has what its tool returned."""
+    """Return the name of the field that contains a result's content."""
     return next((name for name in _CONTENT_FIELDS if name in result), "content")
 
 
 def is_approval(part: object) -> bool:
-    """Tell whether a part is a person's decision in Vercel's AI SDK. The call's result follows, also after a denial."""
+    """Return whether a part is a user's approval decision in Vercel's AI SDK. A result follows, even after a denial."""
     return isinstance(part, Mapping) and part.get("type") == "tool-approval-response"
 
 
 def is_denied(item: Item) -> bool:
-    """Tell whether a part of Vercel's AI SDK is a person's denial, or a call that holds one."""
+    """Return whether a Vercel AI SDK part is a user's denial, or a call that contains one."""
     decision = item.get("approval", item if is_approval(item) else None)
     return isinstance(decision, Mapping) and decision.get("approved") is False
 
 
 def is_partial(item: Item) -> bool:
-    """Tell whether a part of Vercel's UI messages is a call whose input was still arriving."""
+    """Return whether a Vercel UI message part is a call whose input was still streaming."""
     return item.get("state") in ("input-streaming", "partial-call")
 
 
 def link_approvals(items: Iterable[Item]) -> dict[str, str]:
-    """Return the call's id for each of Vercel's requests for an approval. A decision names only its request."""
+    """Map Vercel's approval request ids to call ids, because a decision only references its request."""
     links = {}
     for item in items:
         match item:
@@ -147,7 +146,7 @@ def link_approvals(items: Iterable[Item]) -> dict[str, str]:
 
 
 def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
-    """Return the calls of the program's own tools that have a result in their reply, each with that result."""
+    """Pair each call to the program's own tools with its result, if that is in the same reply."""
     own_calls: list[Item] = []
     results: dict[int, Item] = {}  # by the call's index in `own_calls`
     waiting: dict[str, deque[int]] = defaultdict(deque)  # by key, the indexes of the calls without a result
@@ -155,7 +154,7 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
     for item in items:
         places = waiting[get_key(item)]
         if is_result(item):
-            if places:  # A tool of Vercel's may report its progress before its result.
+            if places:  # Vercel tools may report progress before their result.
                 results[places[0] if item.get("preliminary") else places.popleft()] = item
         elif is_call(item) and not _is_hosted(item) and ("toolCallId" in item or _is_plain(item)):
             if _has_result(item):
@@ -167,10 +166,10 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
 
 
 def select_open_calls(items: Iterable[Item]) -> list[Item]:
-    """Return a reply's open tool calls: not the provider's own, nor those whose result the model has seen.
+    """Return a reply's open tool calls, excluding provider-run calls and those whose result the model has seen.
 
-    A result closes its call at once, except in Vercel's SDK, whose parts have a `toolCallId`. There the model has seen
-    a result only when the next step starts.
+    A result closes its call immediately, except in Vercel's SDK (whose parts have a `toolCallId`), where the model only
+    sees it when the next step starts.
     """
     open_calls: dict[int, Item] = {}
     positions_by_key: dict[str, list[int]] = {}
@@ -188,7 +187,7 @@ def select_open_calls(items: Iterable[Item]) -> list[Item]:
             positions_by_key.setdefault(get_key(item), []).append(position)
             answered = [position] if _has_result(item) else []
 
-        if "toolCallId" in item:  # The program has run this call, and must still ask its model again.
+        if "toolCallId" in item:  # The program has run this call, but the model has not seen the result.
             closed_by_next_step += answered
         else:
             for call_position in answered:
@@ -197,7 +196,7 @@ def select_open_calls(items: Iterable[Item]) -> list[Item]:
 
 
 def read_call(call: Item) -> dict[str, str]:
-    """Return the `id`, `name` and `arguments` of a call in any form."""
+    """Return the `id`, `name` and `arguments` of a call in any format."""
     name = _get_name(call)
     arguments = get_arguments(call)
     if not name and not _is_plain(call):  # A built-in tool, such as OpenAI's `shell_call`.
@@ -209,7 +208,7 @@ def read_call(call: Item) -> dict[str, str]:
 
 
 def has_free_text(call: Item) -> bool:
-    """Tell whether a call's input is any text, and not JSON."""
+    """Return whether a call's input is free text rather than JSON."""
     return _get_type(call).startswith("custom")
 
 
@@ -220,17 +219,17 @@ def get_id(item: Item) -> str:
 
 
 def get_key(item: Item) -> str:
-    """Return what links a call with its result: its id, or else its tool's name."""
+    """Return the key that links a call with its result: its id, or else its tool's name."""
     return get_id(item) or _get_name(item)
 
 
 def get_arguments(call: Item) -> Any:
-    """Return a call's arguments as its API has them, or None."""
+    """Return a call's arguments in their original format, or None."""
     return next((call[name] for name in _ARGUMENT_FIELDS if call.get(name)), None)
 
 
 def _flatten_call(call: Item) -> Item:
-    """Move the fields below a call's `function` or `custom` up beside its id."""
+    """Move the fields in a call's `function` or `custom` to the top level."""
     holders = (call.get(_get_type(call)), call.get("function"))
     inner: Item = next((holder for holder in holders if isinstance(holder, Mapping)), {})
     fields = {
@@ -240,7 +239,7 @@ def _flatten_call(call: Item) -> Item:
 
 
 def _is_hosted(call: Item) -> bool:
-    """Tell whether the provider runs a call itself, as it does a web search."""
+    """Return whether the provider runs a call itself, as with a web search."""
     kind = _get_type(call)
     if "approval" in kind or call.get("execution") == "client":
         return False
@@ -254,18 +253,18 @@ def _is_hosted(call: Item) -> bool:
 
 
 def _has_result(call: Item) -> bool:
-    """Tell whether a call holds its own result or denial, as a tool part of Vercel's UI messages does."""
+    """Return whether a call contains its own result or denial, as Vercel's UI message parts do."""
     has_ended = str(call.get("state")).startswith(("output", "result")) or is_denied(call)
     return has_ended or any(call.get(name) for name in ("output", "result"))
 
 
 def _is_plain(call: Item) -> bool:
-    """Tell whether a call is of a function that the program has defined."""
+    """Return whether a call is to a function that the program defined."""
     return _get_type(call).startswith(("tool_call", "tool_use", "function"))
 
 
 def _get_link(item: Item) -> str:
-    """Return the call id from a field that is meant for it. In OpenAI's Responses, `id` names the item instead."""
+    """Return the call id from a dedicated field. In OpenAI's Responses API, `id` identifies the item instead."""
     return next((str(item[name]) for name in _LINK_FIELDS if item.get(name)), "")
 
 

@@ -1,4 +1,4 @@
-"""Read streams whose events have names. Each API has its own names, so events are classified by keywords.
+"""Read streams of named events. Each API uses different names, so events are classified by keyword.
 
 Responses  {"type": "response.output_text.delta", "delta": "Hi"}
 Anthropic  {"type": "content_block_delta", "delta": {"type": "text_delta", "text": "Hi"}}
@@ -19,7 +19,7 @@ _BOUNDARY = re.compile(
     r"(?:-step)?$"
 )
 """Such as `message_start`, `response.completed` or `contentBlockStop`."""
-# A delta has words if its name matches the first, as `text_delta` does, and not the second, as `reasoning_text` does.
+# A delta contains speech if its name matches the first pattern (`text_delta`) but not the second (`reasoning_text`).
 _SPEECH = re.compile("text|content|message|refusal|transcript", re.IGNORECASE)
 _MACHINERY = re.compile("think|thought|reason|tool|call|input|argument", re.IGNORECASE)
 _WORD_FIELDS = ("delta", "text", "textDelta", "message", "content")
@@ -27,7 +27,7 @@ _MAX_DEPTH = 5
 
 
 def read_event(event: Any) -> str | None:
-    """Return the text that an event adds, or None. Events that only repeat earlier text add none."""
+    """Return the text that an event adds, or None if it adds none or only repeats earlier text."""
     if not isinstance(event, Mapping):
         return None
     payload: Any
@@ -35,7 +35,7 @@ def read_event(event: Any) -> str | None:
     if not is_piece(name) or _MACHINERY.search(name):
         return None
 
-    # Descend to the text. The innermost name says what it is: Anthropic sends reasoning in the same events.
+    # Descend to the text, and classify it by the innermost name, because Anthropic sends reasoning in the same events.
     is_speech = bool(_SPEECH.search(name))
     for _ in range(_MAX_DEPTH):
         if not isinstance(payload, Mapping):
@@ -47,28 +47,28 @@ def read_event(event: Any) -> str | None:
 
 
 def open_event(event: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
-    """Return an event's name and its fields. The name is "" for anything without one, such as a chunk."""
+    """Return an event's name and fields. The name is "" for unnamed events, such as chunks."""
     if name := _get_name(event):
         data = event.get("data")  # Mistral's client keeps the envelope of server-sent events.
         return name, data if isinstance(data, Mapping) and data.get("type") == name else event
-    for key, payload in event.items():  # Bedrock names an event by the field that holds it.
+    for key, payload in event.items():  # Bedrock uses the enclosing field as the event name.
         if isinstance(payload, dict) and (is_piece(str(key)) or is_boundary(str(key))):
             return str(key), payload
     return "", event
 
 
 def is_boundary(name: str) -> bool:
-    """Tell whether an event of this name begins or ends something. Vercel's whole messages have `step-start` parts."""
+    """Return whether an event name marks a start or end. Vercel's `step-start` also appears in whole messages."""
     return name != "step-start" and bool(_BOUNDARY.search(name))
 
 
 def join_pieces(pieces: Sequence[str]) -> str:
-    """Join the pieces of a text. A stream may cut a character between the two halves of its surrogate pair."""
+    """Join the pieces of a text, repairing surrogate pairs that a stream split in half."""
     return "".join(pieces).encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 
 def is_piece(name: str) -> bool:
-    """Tell whether an event of this name carries a delta: of text, of reasoning or of a tool call."""
+    """Return whether an event with this name carries a text, reasoning or tool call delta."""
     return bool(_PIECE.search(name))
 
 

@@ -1,4 +1,4 @@
-"""Convert a message's fields other than its text to metadata. No value causes an error."""
+"""Convert a message's non-text fields to metadata. This never raises, whatever the values are."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _MAX_BYTES = 1_000_000
 _ENCODED_BYTES = re.compile(
     r"data:[^,\s]{0,200};base64,.*|(?:[\w+/-]{60,}+\r?\n){3,}+[\w+/=-]*+\s*|[\w+/-]{256,}+=*", re.ASCII | re.DOTALL
 )
-# Searched in "<type of the object> <field name>", such as "thinking signature" or "tool_use id". A program needs these
-# fields to hand its model's reasoning back to the provider. LiteLLM puts signatures into call ids.
+# Matched against "<object type> <field name>", such as "thinking signature" or "tool_use id". Programs need these
+# fields to send reasoning back to the provider. LiteLLM puts signatures in call ids.
 _SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
 def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields that are not empty, as JSON without bytes. Beyond a megabyte, the largest are left out."""
+    """Return the non-empty fields as JSON without binary data, dropping the largest if they exceed a megabyte."""
     extras = {name: value for name, value in strip_bytes(fields).items() if value}
     sizes = {name: len(json.dumps([name, value], ensure_ascii=False).encode()) for name, value in extras.items()}
 
@@ -36,7 +36,7 @@ def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
 def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
     """Return a value as JSON. Bytes, including base64, and values that JSON cannot represent become None.
 
-    With `is_sealed`, as for a signature, base64 text stays.
+    With `is_sealed`, as for signatures, base64 text is kept.
     """
     match value:
         case Enum():
@@ -63,5 +63,5 @@ def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
 
 
 def _repair(text: str) -> str:
-    """Replace halves of surrogate pairs, which UTF-8 cannot hold."""
+    """Replace lone surrogates, which UTF-8 cannot encode."""
     return text.encode(errors="replace").decode()

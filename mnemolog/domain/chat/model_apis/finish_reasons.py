@@ -1,4 +1,4 @@
-"""Tell why a reply has ended, in the form of any API. An unknown reason, or none, counts as a regular end."""
+"""Determine why a reply ended, for any API. An unknown or missing reason counts as a normal end."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any, Literal
 
 Ending = Literal["cut", "refused", "paused", "failed"]
 UNFINISHED = "mnemolog.unfinished"
-"""The mark of a reply that is no answer, and whose calls must not run. Its value is the reply's `Ending`."""
+"""Marks a reply that is not an answer, and whose calls must not run. Its value is the reply's `Ending`."""
 
-# As the clients of OpenAI, Anthropic, Google, Mistral, Bedrock, Cohere and Vercel name them, and compatible servers.
+# The names used by OpenAI, Anthropic, Google, Mistral, Bedrock, Cohere, Vercel and compatible servers.
 _REASONS: Mapping[Ending, tuple[str, ...]] = {
     "cut": (
         *("length", "max_tokens", "model_length", "model_context_window_exceeded", "incomplete", "continuation"),
@@ -31,10 +31,10 @@ _REASONS: Mapping[Ending, tuple[str, ...]] = {
 }
 _ENDINGS = {reason: ending for ending, reasons in _REASONS.items() for reason in reasons}
 _NO_REASONS = ("other", "unknown", "FINISH_REASON_UNSPECIFIED")
-"""Clients fill these in, also if a stream has broken off."""
+"""Clients fill in these defaults, even if a stream was interrupted."""
 _RUNNING = ("queued", "in_progress")
 _REASON_FIELDS = ("finish_reason", "finishReason", "stop_reason", "stopReason", "done_reason")
-"""vLLM has a `stop_reason` with another meaning beside its `finish_reason`, so the first field counts."""
+"""The first field found is used, because vLLM has both `finish_reason` and an unrelated `stop_reason`."""
 _RELAYED_REASON_PATHS = (
     ("native_finish_reason",),  # OpenRouter's. The others are LiteLLM's.
     ("provider_specific_fields", "native_finish_reason"),
@@ -44,7 +44,7 @@ _RELAYED_REASON_PATHS = (
     ("delta", "provider_specific_fields", "stop_reason"),
 )
 """As in `{"finish_reason": "stop", "provider_specific_fields": {"native_finish_reason": "MALFORMED_RESPONSE"}}`."""
-# The fields in which a reason is looked for, too. An *envelope* is a reply, or whatever such a field holds.
+# The nested fields to search for a reason. An *envelope* is a reply, or the content of one of these fields.
 _WRAPPERS = (
     *("choices", "candidates", "chunk", "data", "delta", "message", "messageStop"),
     *("response", "interaction", "response_metadata"),
@@ -53,7 +53,7 @@ _MAX_DEPTH = 5
 
 
 def classify_reason(reason: object) -> Ending | None:
-    """Return what a provider's reason means, or None for a regular end. Gemini appends a cause to its reason."""
+    """Classify a provider's finish reason, or return None for a normal end. Gemini appends a cause to its reason."""
     spelling = _spell_reason(reason)
     name = spelling.lower().replace("-", "_")
     if name.startswith("content_filter"):
@@ -62,7 +62,7 @@ def classify_reason(reason: object) -> Ending | None:
 
 
 def classify_ending(reply: Any) -> Ending | None:
-    """Return why a response, its items or its stream ended early, or None. Of several reasons, the last counts."""
+    """Return why a response, its items or its stream ended early, or None. The last reason is used."""
     return classify_reason(find_reason(reply))
 
 
@@ -72,22 +72,22 @@ def find_reason(reply: Any) -> object:
 
 
 def has_reason(reply: Any) -> bool:
-    """Tell whether a response or its stream says why it has ended."""
+    """Return whether a response or its stream has a finish reason."""
     return _spell_reason(find_reason(reply)) not in ("", *_NO_REASONS)
 
 
 def is_failure(reason: object) -> bool:
-    """Tell whether the provider has failed before the answer's end."""
+    """Return whether the provider failed before finishing the answer."""
     return classify_reason(reason) == "failed"
 
 
 def is_refusal(reason: object) -> bool:
-    """Tell whether a filter has blocked the answer."""
+    """Return whether a filter blocked the answer."""
     return classify_reason(reason) == "refused"
 
 
 def _spell_reason(reason: object) -> str:
-    """Return a reason as a text, or "". Where Vercel's SDK has no word for one, the provider's own counts."""
+    """Return a reason as a string, or "". If Vercel's SDK has no name for it, use the provider's."""
     if isinstance(reason, Mapping):
         unified = reason.get("unified")
         reason = reason.get("raw") if unified in _NO_REASONS else unified
@@ -96,7 +96,7 @@ def _spell_reason(reason: object) -> str:
 
 
 def _iterate_reasons(envelope: Any, depth: int) -> Iterator[object]:
-    """Yield the reasons in a reply's envelopes, the last first. Nothing within a call or a hosted tool is one."""
+    """Yield the reasons in a reply's envelopes, last first, ignoring anything inside a call or hosted tool."""
     if depth > _MAX_DEPTH:
         return
     if isinstance(envelope, list | tuple):
@@ -108,7 +108,7 @@ def _iterate_reasons(envelope: Any, depth: int) -> Iterator[object]:
     if reason := _read_reason(envelope, is_nested=depth > 0):
         yield reason
     match envelope:
-        # As JSON, a result of Vercel's SDK has its reason only here.
+        # In JSON, a Vercel SDK result only has its reason here.
         case {"steps": [*_, {"finishReason": _} as step]}:
             yield from _iterate_reasons(step, depth + 1)
         case _:
@@ -127,7 +127,7 @@ def _read_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
             # Vercel's SDK: {"finishReason": "other", "rawFinishReason": "pause_turn"}
             return (envelope.get("rawFinishReason") or reason) if reason in _NO_REASONS else reason
 
-    # A stream of Chat Completions may end with a chunk that has only an error.
+    # A Chat Completions stream may end with a chunk that contains only an error.
     kind = envelope.get("type")
     is_chunk = "choices" in envelope or (is_nested and kind is None)
     if kind in ("error", "abort") or (is_chunk and envelope.get("error")):
@@ -136,7 +136,7 @@ def _read_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
 
 
 def _read_relayed_reason(choice: Mapping[str, Any]) -> object:
-    """Return the provider's own reason for an early end, where a relay has replaced it by one of OpenAI's."""
+    """Return the provider's original reason for an early end, if a relay replaced it with an OpenAI one."""
     if not choice.get("finish_reason"):
         return None
     for path in _RELAYED_REASON_PATHS:
@@ -164,7 +164,7 @@ def _infer_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
 
 
 def _read_status(response: Mapping[str, Any], *, is_nested: bool) -> object:
-    """Return a response's status as a reason. Every stream begins with a running one, which is none."""
+    """Convert a response's status to a reason, ignoring the running status that every stream starts with."""
     status = response.get("status")
     if status in _RUNNING:
         return None if is_nested else "failed"
@@ -172,5 +172,5 @@ def _read_status(response: Mapping[str, Any], *, is_nested: bool) -> object:
 
 
 def _is_further_choice(envelope: Mapping[str, Any]) -> bool:
-    """Tell whether this is a second or later choice of a response. Only the first is stored."""
+    """Return whether this is a response's second or later choice. Only the first is stored."""
     return bool(envelope.get("index")) and ("finish_reason" in envelope or "finishReason" in envelope)

@@ -1,4 +1,4 @@
-"""Read the words of a stream while it arrives, so that a reader sees what will be stored."""
+"""Extract text from a stream as it arrives, so that readers see the same text that will be stored."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ _LONGEST_TAG = len("<reasoning>")
 
 
 class LiveWords:
-    """The words of a turn's replies, with a blank line between two of them.
+    """The text of a turn's replies, separated by blank lines.
 
-    A leading `<think>` block is left out, and half a surrogate pair awaits the other.
+    A leading `<think>` block is omitted, and half of a surrogate pair is buffered until the rest arrives.
     """
 
     def __init__(self) -> None:
         self._held = ""  # text that has arrived, but cannot be shown yet
-        self._separator = ""  # goes before the next words: a blank line, once a reply has been shown
+        self._separator = ""  # a blank line before the next text, once a reply has been shown
         self._breaks = MessageBreaks()
         self._has_begun = False
         self._is_in_reasoning = False
 
     @property
     def has_begun(self) -> bool:
-        """Whether words of the current reply have been returned."""
+        """Whether any text from the current reply has been returned."""
         return self._has_begun
 
     def add(self, chunk: Any) -> list[str]:
-        """Return the text that can be shown after a further chunk, if there is any."""
+        """Add a chunk, and return any text that can now be shown."""
         piece = self._breaks.separate(chunk, read_piece(chunk))
         self._held += piece
         if not self._has_begun:
@@ -42,11 +42,11 @@ class LiveWords:
         return self._separate(words)
 
     def skip_reply(self) -> None:
-        """Count the current reply as shown, because it repeats the words of an earlier one."""
+        """Treat the current reply as already shown, because it repeats an earlier one."""
         self._held, self._has_begun = "", True
 
     def end(self, stored_text: str) -> list[str]:
-        """Return what is still to be shown of the stored reply. That is all of it, if no chunk had words."""
+        """Return the part of the stored reply that has not been shown yet, which is all of it if no chunk had text."""
         rest = join_pieces([self._held]) if self._has_begun else stored_text
         pieces = self._separate(rest) if rest else []
         if self._has_begun or rest:
@@ -60,7 +60,7 @@ class LiveWords:
         return [separator + words]
 
     def _skip_reasoning(self, piece: str) -> None:
-        """Drop the leading reasoning from the held text, as soon as speech follows it."""
+        """Drop leading reasoning from the buffer as soon as speech follows it."""
         if self._is_in_reasoning and ">" not in piece:  # Reading the block again for each piece would be quadratic.
             return
 

@@ -1,4 +1,4 @@
-"""Convert a message of a model API to mnemolog's format: its words become `text`, and all else becomes metadata.
+"""Convert a model API message to mnemolog's format. Its words become `text`, and everything else becomes metadata.
 
     {"role": "assistant", "content": [{"type": "text", "text": "One moment."}, {"type": "tool_use", …}]}
 
@@ -6,7 +6,7 @@ becomes
 
     {"role": "assistant", "text": "One moment.", "metadata": {"parts": [{"type": "tool_use", …}]}}
 
-The fields on their way into the metadata are called *extras*.
+Fields that are being moved into the metadata are called *extras*.
 """
 
 from __future__ import annotations
@@ -55,26 +55,26 @@ _API_FIELDS = (
     *("tool_calls", "tool_call_id", "function_call", "refusal", "annotations", "audio"),
     *("reasoning", "reasoning_content", "reasoning_details", "thinking", "images", "tool_name"),
 )
-"""These fields may also accompany `text`. Any other unknown field there is treated as a misspelling."""
+"""These fields are also allowed alongside `text`. Any other unknown field is treated as a misspelling."""
 _REPLY_FIELD_TYPES: Mapping[str, Any] = {"metadata": Mapping, "created": str | date, "name": str, "title": str}
-"""In a reply, a field with one of our names but another type is the provider's."""
-# A reply's fields that `strip_request` is not applied to.
+"""In a reply, a field with one of these names but a different type belongs to the provider."""
+# The reply fields that are exempt from `strip_request`.
 _KEPT_WHOLE = frozenset((*_OWN_FIELDS, *_API_FIELDS, *CALL_FIELDS, "parts"))
 _ROLES = {"developer": "system", "model": "assistant"}
 _MAY_BE_SILENT = ("assistant", "tool")  # the roles whose messages are valid without any content
-_OPEN_ENDINGS = ("failed", "paused")  # after these, a reply is unfinished even if it has words
+_OPEN_ENDINGS = ("failed", "paused")  # replies with these endings are unfinished even if they have text
 _NO_WORDS_FOUND = (
     "no words were found in it; pass the model's message, its parts, its text, or a list of its stream's chunks"
 )
 _SPARE_BYTES = 30_000
-"""What oversized calls and results leave for the other fields of their message."""
+"""The space that oversized calls and results leave for their message's other fields."""
 
 
 def convert_message(message: Any, *, offers_calls: bool = False, on_loss: OnLoss | None = None) -> Any:
-    """Return a message with a plain `text`, for the request model to check. Raises ValueError.
+    """Convert a message to have a plain `text`, ready for validation by the request model. Raises ValueError.
 
-    `offers_calls` says that its calls are yet to run. If their arguments cannot be stored, it then counts as cut.
-    A value of the wrong type is passed on, so that the request model names it. `on_loss` is for a tool's result.
+    `offers_calls` means that its calls have not run yet, so it counts as truncated if their arguments cannot be stored.
+    Values of the wrong type are passed through for the request model to report. `on_loss` applies to tool results.
     """
     if not isinstance(message, Mapping):
         return message
@@ -99,7 +99,7 @@ def convert_message(message: Any, *, offers_calls: bool = False, on_loss: OnLoss
 
 
 def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
-    """Return the assistant's message in any reply of a model. `offers_calls` is as for `convert_message`.
+    """Extract the assistant's message from any model reply. `offers_calls` is as for `convert_message`.
 
     Raises ValueError if the reply has no text, but has unknown content that may hold the text.
     """
@@ -112,7 +112,7 @@ def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
     if content is None and not message.get("thought"):  # Gemini flags the text of its reasoning as a `thought`
         content = message.get("text")
     if not isinstance(content, str | list | tuple | None):
-        raise ValueError(_NO_WORDS_FOUND)  # noqa: TRY004 -- callers report any unusable reply alike
+        raise ValueError(_NO_WORDS_FOUND)  # noqa: TRY004 -- callers handle all unusable replies the same way
 
     fields = {**_select_reply_fields(message), "role": "assistant", "content": content}
     converted: dict[str, Any] = convert_message(fields, offers_calls=offers_calls)
@@ -129,10 +129,10 @@ def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
 
 
 def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return a message's own fields, with our name for its role and without `content`, and its extras."""
+    """Split a message into its standard fields (with a normalised role, and without `content`) and its extras."""
     has_api_field = any(name in message for name in ("content", *_API_FIELDS))
     has_api_form = message.get("type") == "message" or (has_api_field and "text" not in message)
-    # An API may add any field. In our own form, an unknown one stays, and is rejected as a misspelling.
+    # APIs can add any field. In our own format, unknown fields are kept so that they are rejected as misspellings.
     extra_names = message.keys() - _OWN_FIELDS if has_api_form else _API_FIELDS
 
     fields, extras = {}, {}
@@ -148,7 +148,7 @@ def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str,
 
 
 def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tuple[object, dict[str, Any]]:
-    """Return the text in a message's content, and the extras for what else it holds. Raises ValueError."""
+    """Return the text in a message's content, and the extras for everything else in it. Raises ValueError."""
     if role == "tool" and not _is_content(content):
         return format_result(content, on_loss=on_loss), {}
     if not isinstance(content, list | tuple):
@@ -164,7 +164,7 @@ def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tupl
 
 
 def _drop_redundant(extras: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop the sound beside a transcript, and the pieces that the sum of LangChain's chunks has beside its calls."""
+    """Drop audio data that has a transcript, and the chunks that LangChain keeps alongside its merged calls."""
     kept = {name: value for name, value in extras.items() if name != "tool_call_chunks"}
     if isinstance(audio := kept.get("audio"), Mapping):
         kept["audio"] = {name: value for name, value in audio.items() if name != "data"}
@@ -172,35 +172,35 @@ def _drop_redundant(extras: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _select_reply_fields(message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a reply's fields besides its role and content. Unknown ones lose whatever repeats the request."""
+    """Return a reply's fields other than role and content, removing echoes of the request from unknown fields."""
     known, unknown = {}, {}
     for name, value in message.items():
         if name not in _KEPT_WHOLE:
             unknown[name] = value
-        # Of our own names, only those in `_REPLY_FIELD_TYPES` pass: nothing is an instance of `()`.
+        # Of our own field names, only those in `_REPLY_FIELD_TYPES` pass, because nothing is an instance of `()`.
         elif name not in _OWN_FIELDS or (value and isinstance(value, _REPLY_FIELD_TYPES.get(name, ()))):
             known[name] = value
     return {**known, **strip_request(unknown)}
 
 
 def _has_broken_off(reply: Any, message: Mapping[str, Any]) -> bool:
-    """Tell whether a stream has ended within a call. Clients raise nothing if a relay closes it cleanly."""
+    """Return whether a stream ended in the middle of a call. Clients don't raise if a relay closes it cleanly."""
     if has_reason(reply):
         return False
-    if message.get("tool_call_chunks"):  # The sum of LangChain's chunks, whose `tool_calls` are guesses.
+    if message.get("tool_call_chunks"):  # Merged LangChain chunks, whose `tool_calls` are guesses.
         return ends_within_call([message])
     return is_stream(message.get("content")) and ends_within_call(message["content"])
 
 
 def _read_streamed_steps(events: Sequence[Any]) -> dict[str, Any]:
-    """Return the metadata for a stream's calls: the open ones, and those that its SDK has run, with their results."""
+    """Return the metadata for a stream's open calls, and for the calls that its SDK ran, with their results."""
     items = join_streamed_items(events)
     fields = {"tool_calls": format_open_calls(items), "parts": format_finished(list_finished(items))}
     return {name: value for name, value in fields.items() if value}
 
 
 def _is_content(value: object) -> bool:
-    """Tell whether a value is a text, a list of parts or missing."""
+    """Return whether a value is a text, a list of parts or missing."""
     if isinstance(value, list | tuple):
         return all(isinstance(part, str | Mapping | None) for part in value)
     return isinstance(value, str | None)
@@ -216,7 +216,7 @@ def _read_parts(content: Any, *, by_assistant: bool) -> tuple[str, list[Any]]:
 
 
 def _complete_result(message: dict[str, Any]) -> dict[str, Any]:
-    """Repair a result's text, and record the hits in it as `given`, so that an undo or an erasure finds them."""
+    """Repair a result's text, and record any hits in it as `given`, so that undos and erasures can find them."""
     if not isinstance(message.get("text"), str):
         return message
     given = [{"id": hit["id"], "version": hit["version"]} for hit in find_hits(message["text"])]
@@ -225,21 +225,21 @@ def _complete_result(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict[str, Any]:
-    """Select the metadata. An oversized call keeps its id and name, and an oversized result its id and its ends.
+    """Select the metadata. Oversized calls keep their id and name, and oversized results their id and both ends.
 
-    Tools run with the stored arguments. Those that would change, such as a file in Base64, are stored as JSON text.
+    Tools run with the stored arguments, so any that would be altered, such as Base64 files, are stored as JSON text.
     """
     if not fields:
         return {}
 
-    # This drops Base64 and, beyond a megabyte, the largest fields. Either may hit a call or a result.
+    # This drops Base64, and the largest fields beyond a megabyte. Either can affect a call or result.
     extras = select_extras(fields)
     calls, finished = _list_plain_calls(fields), _list_plain_finished(fields)
 
-    # If the selection has damaged finished calls or dropped results, store them in a plain form that fits.
+    # If that damaged any finished calls or dropped results, store them in a plain form that fits.
     if [step.call for step in finished] != [step.call for step in _list_plain_finished(extras)]:
         fitted = _fit_finished(finished)
-        # A finished call may be among `calls`, too. Both copies must stay equal, or it would count as not yet run. The
+        # A finished call may also be in `calls`. Keep both copies identical, or it would look as if it had not run. The
         # key is its (id, name, arguments).
         shortened = {(*old.call.values(),): new.call for old, new in zip(finished, fitted, strict=True)}
         calls = [shortened.get((*call.values(),), call) for call in calls]
@@ -251,7 +251,7 @@ def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict
 
 
 def _restore_calls(extras: dict[str, Any], calls: list[dict[str, str]], *, offers_calls: bool) -> dict[str, Any]:
-    """Return selected extras with a message's open calls, as `tool_calls` if the selection has damaged them."""
+    """Restore a message's open calls as `tool_calls` if selecting the extras damaged them."""
     if not calls or calls == list_calls(extras):
         return extras
 
@@ -267,7 +267,7 @@ def _drop_call_fields(extras: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _list_plain_calls(fields: Mapping[str, Any]) -> list[dict[str, str]]:
-    """Return the calls in a message's fields, or none if JSON cannot hold their arguments."""
+    """Return the calls in a message's fields, or [] if their arguments are not JSON serialisable."""
     try:
         return list_calls(fields)
     except (TypeError, ValueError, RecursionError):
@@ -275,7 +275,7 @@ def _list_plain_calls(fields: Mapping[str, Any]) -> list[dict[str, str]]:
 
 
 def _list_plain_finished(fields: Mapping[str, Any]) -> list[Finished]:
-    """Return the finished calls in a message's fields, or none if JSON cannot hold their arguments."""
+    """Return the finished calls in a message's fields, or [] if their arguments are not JSON serialisable."""
     try:
         return list_finished(list_items(fields))
     except (TypeError, ValueError, RecursionError):
@@ -283,7 +283,7 @@ def _list_plain_finished(fields: Mapping[str, Any]) -> list[Finished]:
 
 
 def _fit_finished(finished: Sequence[Finished]) -> list[Finished]:
-    """Cut finished calls and their results, so that they leave room for a reply's words and open calls."""
+    """Truncate finished calls and their results to leave room for the reply's text and open calls."""
     arguments = format_results([step.call["arguments"] for step in finished], RESULT_BYTES // 8)
     texts = format_results([step.outcome.text for step in finished], RESULT_BYTES // 2)
     return [
@@ -293,7 +293,7 @@ def _fit_finished(finished: Sequence[Finished]) -> list[Finished]:
 
 
 def _fit_calls(calls: list[dict[str, str]]) -> list[dict[str, Any]]:
-    """Return calls as OpenAI's `tool_calls`. If they do not fit into a message, the largest lose their arguments."""
+    """Format calls as OpenAI's `tool_calls`, dropping the largest arguments if they don't fit in a message."""
     formatted = [*map(format_call, calls)]
     excess = measure_json(formatted) - (RESULT_BYTES - _SPARE_BYTES)
     for call in sorted(formatted, key=measure_json, reverse=True):
@@ -304,7 +304,7 @@ def _fit_calls(calls: list[dict[str, str]]) -> list[dict[str, Any]]:
 
 
 def _cut_results(parts: object) -> list[dict[str, Any]]:
-    """Return the results among parts, each with a text as its content. Together they fit into a message."""
+    """Return the results in `parts` with text content, truncated so that they all fit in one message."""
     results = [*filter(is_result, map(unwrap, parts))] if isinstance(parts, list) else []
     content_fields = [*map(find_content_field, results)]
     contents = [result.get(name, "") for result, name in zip(results, content_fields, strict=True)]
@@ -316,7 +316,7 @@ def _cut_results(parts: object) -> list[dict[str, Any]]:
 
 
 def _mark_unfinished(message: dict[str, Any], ending: Ending | None) -> dict[str, Any]:
-    """Mark a reply that must not settle anything. Words that were cut at their limit, or refused, are an answer."""
+    """Mark an unfinished reply. Text that hit the token limit or was refused still counts as an answer."""
     metadata = message.get("metadata", {})
     if ending in _OPEN_ENDINGS or (ending and list_calls(metadata)):
         return {**message, "metadata": {**metadata, UNFINISHED: ending}}
@@ -335,12 +335,12 @@ def _move_reasoning_to_metadata(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_known_silence(message: Mapping[str, Any], content: Any, metadata: Mapping[str, Any]) -> bool:
-    """Tell whether a reply without text has only tool calls or reasoning, was blocked, or is plainly empty."""
+    """Return whether a reply without text has only tool calls or reasoning, was blocked, or is clearly empty."""
     if list_calls(metadata) or _list_plain_finished(metadata) or explains_silence(metadata):
         return True
     if is_stream(content):
         return explains_silent_stream(content)
-    if metadata.get("parts"):  # a part of an unknown kind may hold the words
+    if metadata.get("parts"):  # an unknown part may contain the text
         return False
-    # Plainly empty: the field for the words is there, or no unknown field could hold them.
+    # It is clearly empty if the text field is present, or if there are no unknown fields that could hold text.
     return "content" in message or "text" in message or message.keys() - {"role"} <= {*_API_FIELDS, *_OWN_FIELDS}

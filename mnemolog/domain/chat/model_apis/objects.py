@@ -1,4 +1,4 @@
-"""Convert the objects of model SDKs to plain data."""
+"""Convert model SDK objects to plain data."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ _LANGCHAIN_ROLES = {
 }
 _LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "invalid_tool_calls", "tool_call_chunks", "tool_call_id")
 _JOINED_STREAMS = ("ParsedMessage", "ParsedBetaMessage", "ParsedChatCompletion")
-"""What the stream helpers of Anthropic and OpenAI return, even if the stream has broken off."""
+"""The types that Anthropic's and OpenAI's stream helpers return, even for an interrupted stream."""
 _MAX_DEPTH = 8
 SDKS_WITH_ALIASES = ("anthropic.", "openai.")
-"""Their objects have fields such as `from_`, which a request must have as `from`."""
+"""These SDKs have fields such as `from_`, which must be sent as `from`."""
 
 
 def dump_nested(value: Any, depth: int = 0) -> Any:
     """Return a value with each nested SDK object replaced by a dict of its fields."""
-    if type(value) is str:  # Most values are, and the checks below are slow.
+    if type(value) is str:  # Most values are strings, and the checks below are slow.
         return value
 
     value = dump_object(value)
@@ -37,7 +37,7 @@ def dump_nested(value: Any, depth: int = 0) -> Any:
 
 
 def dump_object(value: Any) -> Any:
-    """Return an SDK object as a dict of its fields, and a message of LangChain with a role. Other values stay."""
+    """Convert an SDK object to a dict, adding a role to LangChain messages. Other values are unchanged."""
     if hasattr(value, "model_dump"):
         # Importing pydantic for `isinstance` would slow down the client's start.
         is_pydantic = hasattr(type(value), "__pydantic_serializer__")
@@ -49,7 +49,7 @@ def dump_object(value: Any) -> Any:
 
 
 def is_joined_stream(reply: object) -> bool:
-    """Tell whether an SDK may have joined a reply from chunks. It then looks whole, even if its stream broke off."""
+    """Return whether an SDK may have assembled a reply from chunks. Such replies look complete even if interrupted."""
     return _get_class_name(reply) in (*_JOINED_STREAMS, "AIMessageChunk")
 
 
@@ -73,7 +73,7 @@ def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
     for name in _LANGCHAIN_FIELDS:
         message[name] = fields.get(name)
 
-    # A regular reason matters only as a sign that streamed calls are whole, or that an empty reply is complete.
+    # A normal finish reason is only needed to show that streamed calls or an empty reply are complete.
     reason = find_reason(fields.get("response_metadata"))
     if reason and (classify_reason(reason) or fields.get("tool_call_chunks") or not fields.get("content")):
         message["finish_reason"] = reason
@@ -88,7 +88,10 @@ def _get_class_name(value: object) -> str:
 
 
 def _may_end_within_call(response: Mapping[str, Any]) -> bool:
-    """Tell whether a joined stream has no reason, and ends with a call that may be cut. Anthropic closes cut JSON."""
+    """Return whether a joined stream has no finish reason and ends with a call that may be truncated.
+
+    Anthropic's SDK closes truncated JSON, so the call can look complete.
+    """
     if find_reason(response):
         return False
     match response:

@@ -1,6 +1,6 @@
-"""Read what a tool call has come to, in the form of any API: what the tool returned, and whether it failed.
+"""Read a tool call's outcome in any API's format: what the tool returned, and whether it failed.
 
-An SDK that runs tools by itself, such as Vercel's, puts their results into the reply. Those calls are *finished*.
+SDKs that run tools themselves, such as Vercel's, put the results in the reply. Those calls are *finished*.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from mnemolog.domain.chat.model_apis.results import OnLoss, format_result
 
 Failure = Literal["failed", "denied"]
 FAILURE = "mnemolog.failure"
-"""The mark of a result whose call has not succeeded. Its value is a `Failure`."""
+"""Marks a result whose call did not succeed. Its value is a `Failure`."""
 _FAILURES: Mapping[str, Failure] = {
     **dict.fromkeys(("error", "failed"), "failed"),  # The `status` of Bedrock, LangChain and OpenAI's Responses.
-    # Vercel's types of parts, events and outputs, and the states of its UI messages.
+    # Vercel's part, event and output types, and its UI message states.
     **dict.fromkeys(("tool-error", "tool-input-error", "tool-output-error"), "failed"),
     **dict.fromkeys(("output-error", "error-text", "error-json"), "failed"),
     **dict.fromkeys(("denied", "tool-output-denied", "output-denied", "execution-denied"), "denied"),
@@ -41,12 +41,12 @@ class Finished(NamedTuple):
 
 
 def read_outcome(result: Item) -> Outcome:
-    """Return the outcome in a result, in a denial, or in a call that holds its own result."""
+    """Read the outcome from a result, a denial, or a call that contains its own result."""
     return Outcome(read_result(result), read_failure(result))
 
 
 def read_result(result: Item, *, on_loss: OnLoss | None = None) -> str:
-    """Return the text of a result. That of a denial is the person's reason."""
+    """Return the text of a result. For a denial, this is the user's reason."""
     if calls.is_denied(result):
         return str(result.get("approval", result).get("reason") or "")
 
@@ -58,7 +58,7 @@ def read_result(result: Item, *, on_loss: OnLoss | None = None) -> str:
 
 
 def read_failure(result: Item) -> Failure | None:
-    """Return the failure that a result, or the metadata of its message, reports."""
+    """Return the failure reported by a result or its message's metadata, if any."""
     if calls.is_denied(result):
         return "denied"
     if result.get("is_error") or result.get("isError"):
@@ -71,18 +71,18 @@ def read_failure(result: Item) -> Failure | None:
 
 
 def find_failures(results: Mapping[str, object]) -> dict[str, Failure]:
-    """Return the failures among tools' values, by key. Only Vercel's outputs count: a `status` may be an order's."""
+    """Return the failed tool results, by key. Only Vercel's outputs count, as a `status` could be the tool's data."""
     kinds = {key: value.get("type") for key, value in results.items() if isinstance(value, Mapping)}
     return {key: _FAILURES[str(kind)] for key, kind in kinds.items() if kind in _FAILED_OUTPUTS}
 
 
 def list_finished(items: Iterable[Item]) -> list[Finished]:
-    """Return the calls of the program's own tools whose results are in the same reply."""
+    """Return the calls to the program's own tools whose results are in the same reply."""
     return [Finished(calls.read_call(call), read_outcome(result)) for call, result in calls.pair_finished(items)]
 
 
 def format_finished(finished: Iterable[Finished]) -> list[dict[str, Any]]:
-    """Return finished calls as parts in one plain form, from which `list_finished` reads them again."""
+    """Format finished calls as parts in a plain format that `list_finished` can read back."""
     parts: list[dict[str, Any]] = []
     for call, (text, failure) in finished:
         result = {"type": "tool_result", "id": call["id"], "name": call["name"], "output": text}

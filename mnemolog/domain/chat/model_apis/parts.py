@@ -1,6 +1,6 @@
-"""Find the words in a list of content parts.
+"""Extract the text from a list of content parts.
 
-Only a part that is known to be text counts as words. Media leave a placeholder, and all other parts are set aside.
+Only parts that are known to be text are included. Media become placeholders, and other parts are returned separately.
 
 | API              | A text                            | A picture                                      |
 |------------------|-----------------------------------|------------------------------------------------|
@@ -33,17 +33,17 @@ _MIME_FIELDS = ("mime_type", "mimeType", "media_type", "mediaType")
 
 
 def join_parts(parts: Sequence[Any], *, by_assistant: bool) -> tuple[str, list[Any]]:
-    """Return the text of parts, with a placeholder for each kind of media, and the parts that are neither."""
+    """Return the parts' text, with placeholders for media, and a list of the remaining parts."""
     shown_parts, other_parts = [], []
     for part in parts:
         is_shown = get_text(part) is not None or _find_media_kind(part)
         if is_shown:
             shown_parts.append(part)
-        # A part with citations goes into both lists: its words are shown, and its citations are kept.
+        # A part with citations goes in both lists, so that its text is shown and its citations are kept.
         if isinstance(part, Mapping) and (not is_shown or _read_cited_text(part)):
             other_parts.append(part)
 
-    # Neighbouring media of one kind share a placeholder: three pictures give one "[image]".
+    # Adjacent media of the same kind share a placeholder, so three images give one "[image]".
     lines = []
     for kind, group in groupby(shown_parts, _find_media_kind):
         lines.append(f"[{kind}]" if kind else _join_texts([*group], by_assistant=by_assistant))
@@ -51,7 +51,7 @@ def join_parts(parts: Sequence[Any], *, by_assistant: bool) -> tuple[str, list[A
 
 
 def get_text(part: Any) -> str | None:
-    """Return the text of a part, or None if it is not a text part. Gemini's reasoning differs only in a flag."""
+    """Return a part's text, or None if it is not a text part. Gemini marks reasoning only with a flag."""
     match part:
         case str():
             return part
@@ -68,11 +68,11 @@ def get_text(part: Any) -> str | None:
 def strip_media(part: Any) -> Any:
     """Return a part without its media data. `join_parts` gives the same text for the result."""
     if kind := _find_media_kind(part):
-        # The type tells for which API the question is written.
+        # Keep the type, which shows which API the question was written for.
         type_name = part.get("type") if isinstance(part, Mapping) else None
         if type_name is None:
             return {"mime_type": f"{kind}/*"}
-        # A type that does not name this kind, such as "media", is replaced, since the MIME type is dropped.
+        # Replace a generic type such as "media" with the kind, because the MIME type is dropped.
         return {"type": type_name if _MEDIA_KINDS.get(str(type_name)) == kind and type_name != "media" else kind}
 
     if isinstance(part, Mapping) and part.get("text") and get_text(part):
@@ -81,7 +81,7 @@ def strip_media(part: Any) -> Any:
 
 
 def make_text_part(text: str, parts: Sequence[Any]) -> Any:
-    """Return a text part in the form of the API that `parts` are written for; see the module's table."""
+    """Return a text part in the same API format as `parts`. See the table in the module docstring."""
     if all(isinstance(part, str) for part in parts):
         return text
 
@@ -93,7 +93,7 @@ def make_text_part(text: str, parts: Sequence[Any]) -> Any:
 
 
 def _read_cited_text(part: Mapping[str, Any]) -> str | None:
-    """Return the words that a part wraps together with their citations.
+    """Return the text from a part that wraps it together with citations.
 
     Bedrock has `{"citationsContent": {"content": [{"text": …}], "citations": […]}}`. The name may also be a `type`.
     """
@@ -106,13 +106,13 @@ def _read_cited_text(part: Mapping[str, Any]) -> str | None:
 
 
 def _find_media_kind(part: Any) -> str | None:
-    """Return "image", "audio", "video" or "file" for a part that has media, also one of an unknown type."""
+    """Return "image", "audio", "video" or "file" for a media part, even one of an unknown type."""
     if isinstance(part, bytes | bytearray | memoryview):
         return "file"
     if not isinstance(part, Mapping) or part.get("thought") or get_text(part) is not None:
         return None
 
-    # A type such as "image" decides. Otherwise a MIME type says more than a name such as "inline_data".
+    # Prefer a type such as "image", then the MIME type, and then a field name such as "inline_data".
     named_kind = _find_named_kind(part)
     if named_kind and part.get("type") not in (None, "media"):
         return named_kind
@@ -120,7 +120,7 @@ def _find_media_kind(part: Any) -> str | None:
 
 
 def _find_named_kind(part: Mapping[str, Any]) -> str | None:
-    """Return the kind of media that a part's type names. Gemini and Bedrock have no type, but name a field after it."""
+    """Return the kind of media given by a part's type, or by its field name for Gemini and Bedrock."""
     names = [part["type"]] if part.get("type") else [name for name, field in part.items() if field]
     for name in names:
         if isinstance(name, str) and name in _MEDIA_KINDS:
@@ -139,10 +139,10 @@ def _find_mime_kind(part: Mapping[str, Any]) -> str | None:
 
 
 def _join_texts(parts: Sequence[Any], *, by_assistant: bool) -> str:
-    """Give each part its own line, unless the parts are fragments of one answer.
+    """Join the parts with line breaks, unless they are fragments of one answer.
 
-    Three signs show fragments: bare strings, as the chunks of a streamed answer are; citations, at which a model splits
-    its text; and white space where two parts meet.
+    Fragments are recognised by bare strings (as in streamed chunks), citations (where models split their text), or
+    whitespace between two parts.
     """
     texts = [text for text in map(get_text, parts) if text]
     are_fragments = by_assistant and (

@@ -1,4 +1,4 @@
-"""Find the message in whatever a model's client returns: a whole response, its items, or the chunks of a stream.
+"""Find the message in whatever a model client returns: a whole response, its items, or stream chunks.
 
 Chat Completions  {"choices": [{"message": MESSAGE}]}, or "delta" in a chunk
 Responses         {"output": [ITEM, …]}
@@ -18,7 +18,7 @@ from typing import Any
 from mnemolog.domain.chat.model_apis.events import join_pieces
 from mnemolog.domain.chat.model_apis.parts import get_text, join_parts
 
-_MESSAGE_TYPES = ("message", "message.output", "model_output")  # the items of a reply that hold parts of their own
+_MESSAGE_TYPES = ("message", "message.output", "model_output")  # reply items that contain their own parts
 _MAX_WRAPPINGS = 4
 _REQUEST_FIELD = re.compile(
     r".*(?:instructions?|history|request|http_?response)|(?:system|input)?_?(?:prompts?|messages|input)(?:_?text)?"
@@ -39,10 +39,10 @@ def find_message(reply: Any) -> Mapping[str, Any]:
 
 
 def flatten_content(content: Sequence[Any]) -> list[Any]:
-    """Return the parts in a whole reply's list, which may have messages among other items, or pieces of a text."""
+    """Flatten a reply's list into parts. It may contain messages among other items, or pieces of one text."""
     if all(element is None or isinstance(element, str) for element in content):
         return [join_pieces([element or "" for element in content])]
-    # A response may list the conversation that it continues.
+    # A response may include the conversation that it continues.
     start = max((place + 1 for place, element in enumerate(content) if is_from_request(element)), default=0)
     parts: list[Any] = []
     for element in content[start:]:
@@ -55,14 +55,14 @@ def flatten_content(content: Sequence[Any]) -> list[Any]:
 
 
 def is_from_request(item: Any) -> bool:
-    """Tell whether an item of a reply repeats a message that the model was sent."""
+    """Return whether a reply item repeats a message from the request."""
     return isinstance(item, Mapping) and (
         item.get("role") in ("user", "system", "developer") or item.get("type") in ("user_input", "message.input")
     )
 
 
 def strip_request(value: Any, depth: int = 0) -> Any:
-    """Return a value without the fields and messages that repeat the request, with its instructions and context."""
+    """Remove the fields and messages that repeat the request, including its instructions and context."""
     if isinstance(value, Mapping) and depth < _MAX_DEPTH:
         kept = (name for name in value if not _REQUEST_FIELD.fullmatch(str(name)))
         return {name: strip_request(value[name], depth + 1) for name in kept}
@@ -72,7 +72,7 @@ def strip_request(value: Any, depth: int = 0) -> Any:
 
 
 def find_other_words(message: Mapping[str, Any]) -> str:
-    """Return a refusal, or the words of a spoken answer. OpenAI puts them beside an empty content."""
+    """Return a refusal or an audio transcript, which OpenAI sends alongside empty content."""
     match message:
         case {"refusal": str(text)} if text:
             return text
@@ -83,9 +83,9 @@ def find_other_words(message: Mapping[str, Any]) -> str:
 
 
 def _unwrap(reply: Mapping[str, Any]) -> Any:
-    """Remove one wrapper from a response or a chunk; return None for a message.
+    """Remove one wrapper from a response or chunk, or return None if it is already a message.
 
-    The first case that matches wins, so a message is recognised before any field of it is taken for a wrapper.
+    Message cases come first, so that a message's fields are not mistaken for wrappers.
     """
     match reply:
         # Gemini's message.
@@ -94,7 +94,7 @@ def _unwrap(reply: Mapping[str, Any]) -> Any:
         case {"role": str()} | {"content": str() | [*_]} if "outputs" not in reply:
             return None
         case {"choices": [*choices]} | {"candidates": [*choices]}:
-            # In a stream with several choices, each chunk has any of them.
+            # In a stream with several choices, a chunk can contain any of them.
             return next((choice for choice in choices if isinstance(choice, Mapping) and not choice.get("index")), {})
         case {"message": {} as inner} | {"delta": {} as inner} | {"content": {} as inner}:
             return inner
@@ -111,12 +111,12 @@ def _unwrap(reply: Mapping[str, Any]) -> Any:
 
 
 def _merge_texts(parts: Sequence[Any]) -> list[Any]:
-    """Replace text parts by bare strings, which are joined without a separator: Gemini's are pieces of one text."""
+    """Replace text parts with bare strings, which are joined without a separator, as Gemini's parts require."""
     return [part if (text := get_text(part)) is None else text for part in parts]
 
 
 def is_chunk(element: Any) -> bool:
-    """Tell whether an element has the form of a whole response or message. A part has a type, or names its kind."""
+    """Return whether an element looks like a whole response or message, rather than a typed part."""
     if not isinstance(element, Mapping) or get_text(element) is not None:
         return False
     if element.get("type") is not None:

@@ -1,6 +1,7 @@
-"""Write a reply and the results of its calls in the form of the reply's own API, for the next request.
+"""Format a reply and its tool results for the next request, in the reply's own API format.
 
-Providers demand the reply as they sent it, with its reasoning and signatures, and then a result for each call.
+Providers require the reply exactly as they sent it, including reasoning and signatures, followed by a result for each
+call.
 """
 
 from __future__ import annotations
@@ -21,21 +22,21 @@ _STREAMED_TEXTS = ("content", "reasoning", "reasoning_content")
 _ONLY_IN_REPLIES = ("annotations", "created_by", "parsed", "parsed_arguments", "parsed_output")
 """Clients and providers add these fields to a reply, and strict servers reject them in a request."""
 _FORM_ERRORS = (AttributeError, KeyError, RecursionError, TypeError, ValueError)
-"""These show that a reply only resembles a known form."""
+"""These errors mean that a reply only resembles a known format."""
 _ANTHROPICS_PARTS = {"text": "text", "image": "source", "document": "source"}
 _RESPONSES_PARTS = {"input_text": "text", "input_image": "type", "input_file": "type"}
-"""The types of the parts that a result may have, each with a field that tells it from another API's part."""
+"""The part types allowed in a result, each with a field that distinguishes it from other APIs' parts."""
 
 
 class Result(NamedTuple):
-    """The stored `text` of a call's result. If the tool has returned a list, `parts` is that list."""
+    """The stored `text` of a call's result. If the tool returned a list, `parts` is that list."""
 
     call_id: str
     text: str
     parts: Sequence[Any] = ()
 
     def choose_content(self, forms: Mapping[str, str]) -> str | list[Any]:
-        """Return the parts if they have media and all have one of the `forms`, and else the text."""
+        """Return the parts if they include media and all match one of the `forms`, and otherwise the text."""
         content_fields = [
             forms.get(str(part.get("type"))) if isinstance(part, Mapping) else None for part in self.parts
         ]
@@ -43,7 +44,7 @@ class Result(NamedTuple):
         if not are_known or set(content_fields) <= {"text"}:
             return self.text
 
-        # Media pass unchanged. Texts are cut to fit, and blank ones are left out.
+        # Media are unchanged. Texts are truncated to fit, and blank ones are dropped.
         return [
             {**part, "text": fit_result(str(part["text"]))} if field == "text" else part
             for field, part in zip(content_fields, self.parts, strict=True)
@@ -52,11 +53,11 @@ class Result(NamedTuple):
 
 
 Results = Sequence[Result]
-"""The result of each call, in the order of the calls."""
+"""The result of each call, in call order."""
 
 
 def join_reply(reply: Any) -> Item:
-    """Return the message in a reply or in its stream. It is empty if a stream cannot be joined for certain."""
+    """Return the message in a reply or stream, or an empty dict if the stream cannot be joined reliably."""
     try:
         message: Item = _repair_texts(find_message((_join_stream(reply) or {}) if is_stream(reply) else reply))
     except _FORM_ERRORS:
@@ -67,19 +68,19 @@ def join_reply(reply: Any) -> Item:
 def format_step(message: Item, results: Results) -> list[Item] | None:
     """Return the messages for a joined reply and its results.
 
-    The forms are those of OpenAI's Chat Completions and Responses, and of Anthropic. Any other reply gives None.
+    OpenAI's Chat Completions and Responses, and Anthropic, are supported. Other formats return None.
     """
     parts = message["content"] if isinstance(message.get("content"), list) else []
-    items = [] if message.get("tool_calls") else parts  # LangChain takes no items of Responses as messages.
+    items = [] if message.get("tool_calls") else parts  # LangChain does not accept Responses items as messages.
     try:
-        # Each formatter returns None unless the reply has, in its API's form, exactly the calls that have results.
+        # Each formatter returns None unless the reply is in its format and has exactly the calls that have results.
         return _format_chat(message, results) or _format_anthropic(parts, results) or _format_responses(items, results)
     except _FORM_ERRORS:
         return None
 
 
 def format_paused(message: Item) -> Item | None:
-    """Return a joined reply as the message from which Anthropic's API goes on, or None if it has no content."""
+    """Format a paused reply so that Anthropic's API can continue from it, or return None if it has no content."""
     content = message.get("content")
     try:
         content = _list_anthropic_blocks(content) if isinstance(content, list) else content
@@ -89,7 +90,7 @@ def format_paused(message: Item) -> Item | None:
 
 
 def _repair_texts(value: Any) -> Any:
-    """Replace halves of surrogate pairs, which no provider's client can encode."""
+    """Replace lone surrogates, which provider clients cannot encode."""
     if isinstance(value, Mapping):
         return {_repair_texts(name): _repair_texts(field) for name, field in value.items()}
     if isinstance(value, list | tuple):
@@ -125,7 +126,7 @@ def _format_anthropic(blocks: Sequence[Item], results: Results) -> list[Item] | 
 
 
 def _list_anthropic_blocks(blocks: Sequence[Item]) -> list[Item]:
-    """Return a reply's blocks for a request. Anthropic streams blank text blocks, but rejects them there."""
+    """Return a reply's blocks for a request, without the blank text that Anthropic streams but then rejects."""
     return [_drop_reply_fields(block) for block in blocks if block.get("type") != "text" or block["text"].strip()]
 
 
@@ -142,7 +143,7 @@ def _format_responses(items: Sequence[Item], results: Results) -> list[Item] | N
 
 
 def _format_output_item(item: Item) -> Item:
-    """Return an item of OpenAI's Responses for a request. Its text parts need their `annotations`."""
+    """Prepare an OpenAI Responses item for a request. Its text parts must have `annotations`."""
     item = _drop_reply_fields(item)
     if item.get("type") != "message" or not isinstance(item.get("content"), list):
         return item
@@ -151,7 +152,7 @@ def _format_output_item(item: Item) -> Item:
 
 
 def _answer_all(results: Results, call_ids: Sequence[object]) -> bool:
-    """Tell whether the results are for exactly these calls, in this order."""
+    """Return whether the results are for exactly these calls, in this order."""
     return [result.call_id for result in results] == call_ids
 
 
@@ -160,14 +161,14 @@ def _drop_reply_fields(item: Item) -> Item:
 
 
 def _join_stream(events: Sequence[Item]) -> Item | None:
-    """Return the reply that a stream has sent in pieces. None if it has anything that cannot be joined for certain."""
-    # The stream helper of OpenAI's client wraps each chunk, and repeats its content in events of its own.
+    """Join a stream into a reply, or return None if any part of it cannot be joined reliably."""
+    # OpenAI's stream helper wraps each chunk, and repeats its content in additional events.
     events = [event["chunk"] for event in events if "chunk" in event] or events
     events = [event["data"] if event.keys() == {"data"} else event for event in events]  # Mistral's envelope.
 
     if all("choices" in event for event in events):
         return _join_chat_chunks(events)
-    if events[-1].get("type") == "response.completed":  # this event of OpenAI's Responses holds the whole response
+    if events[-1].get("type") == "response.completed":  # this event contains the whole response
         return events[-1]
     return _join_anthropic_events(events)
 
@@ -187,7 +188,7 @@ def _join_chat_chunks(chunks: Sequence[Item]) -> Item | None:
 
 
 def _join_chat_calls(chunks: Sequence[Item], deltas: Sequence[Item]) -> list[Item]:
-    """Return a stream's calls with the further fields of their fragments, where Gemini puts its signature."""
+    """Return a stream's calls, including any extra fragment fields, such as Gemini's signature."""
     calls = {call["id"]: call for call in join_streamed_calls(chunks)}
     call_id = ""
     for delta in deltas:
@@ -199,14 +200,14 @@ def _join_chat_calls(chunks: Sequence[Item], deltas: Sequence[Item]) -> list[Ite
 
 
 def _has_structured_piece(delta: Item) -> bool:
-    """Tell whether a delta has a field such as `reasoning_details`, whose pieces each provider joins in its own way."""
+    """Return whether a delta has a field such as `reasoning_details`, which each provider joins differently."""
     return any(value and isinstance(value, list | Mapping) for name, value in delta.items() if name != "tool_calls")
 
 
 def _join_anthropic_events(events: Sequence[Item]) -> Item:
     """Join events like `{"type": "content_block_delta", "index": 0, "delta": {"text": "Hi", …}}` by their blocks."""
-    # Each draft is a block as it started, and the pieces of each of its fields. `places` maps an event's index to the
-    # newest draft with that index.
+    # Each draft is a block's initial state and the pieces of each of its fields. `places` maps an event's index to the
+    # latest draft with that index.
     drafts: list[tuple[Item, dict[str, list[str]]]] = []
     places: dict[int, int] = {}
     for event in events:
@@ -219,7 +220,7 @@ def _join_anthropic_events(events: Sequence[Item]) -> Item:
                 if name != "type" and isinstance(piece, str):
                     pieces[name].append(piece)
         elif event["type"] == "content_block_stop" and event.get("incomplete") is True:
-            drafts[places[event["index"]]] = ({}, defaultdict(list))  # Anthropic disowns this block
+            drafts[places[event["index"]]] = ({}, defaultdict(list))  # Anthropic discarded this block
     return {"content": [_build_block(start, pieces) for start, pieces in drafts if start]}
 
 

@@ -1,6 +1,7 @@
-"""Read the values in what tools return: rows of databases, data frames, arrays and generators.
+"""Read the values that tools return, such as database rows, data frames, arrays and generators.
 
-Their libraries are not imported, so each is known by its methods. Their `str` has only an address, or cuts cells.
+We don't import their libraries, so they are recognised by their methods. Their `str` is often just an address, or has
+truncated cells.
 """
 
 from __future__ import annotations
@@ -13,15 +14,15 @@ from itertools import islice
 from typing import Any
 
 MOST_ELEMENTS = 100_000
-"""A generator may never end."""
+"""A limit is needed because generators can be infinite."""
 _CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
-"""Of SQLAlchemy's rows, Polars' frames, Arrow's tables, pandas' series, NumPy's arrays and Polars' series."""
+"""The methods for SQLAlchemy rows, Polars frames, Arrow tables, pandas series, NumPy arrays and Polars series."""
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
 """Such as `<shop.Order object at 0x7f3a>`."""
 
 
 class FailedRead:
-    """Follows the elements that an iterator has yielded before it raised."""
+    """A marker appended to the elements that an iterator yielded before it raised."""
 
     def __init__(self, source: object, error: Exception) -> None:
         self.source = source
@@ -29,9 +30,9 @@ class FailedRead:
 
 
 def unpack_value(value: Any) -> Any:
-    """Return an object as a dict or a list of its values. Anything else is returned as it is."""
+    """Convert an object to a dict or list of its values. Anything else is returned unchanged."""
     if hasattr(type(value), "__dataclass_fields__"):
-        import dataclasses  # Each hook loads this module, and must start quickly.
+        import dataclasses  # Every hook loads this module, so it must import quickly.
 
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping | list | tuple | str | bytes | bytearray | memoryview | BaseException | Enum):
@@ -43,7 +44,7 @@ def unpack_value(value: Any) -> Any:
 
 
 def describe_value(value: object) -> str | None:
-    """Return the `str` of an object that has no values to read, or None if that is only its address."""
+    """Return the `str` of an object without readable values, or None if that is just its address."""
     text = str(value)
     return None if _ADDRESS.fullmatch(text) else text
 
@@ -52,7 +53,7 @@ def _unpack_container(value: Any) -> Any:
     kind: Any = type(value)
     if hasattr(kind, "iterrows"):
         return _read_frame(value)
-    if hasattr(kind, "reset_index") and not value.index.is_unique:  # A dict would lose values of this series.
+    if hasattr(kind, "reset_index") and not value.index.is_unique:  # A dict would drop duplicate labels.
         return [*value.items()]
     if str(getattr(value, "dtype", "")).startswith("datetime64"):  # NumPy would give nanoseconds.
         value = value.astype(str)
@@ -60,25 +61,25 @@ def _unpack_container(value: Any) -> Any:
     for name in _CONVERTERS:
         if hasattr(kind, name):
             return getattr(value, name)()
-    if hasattr(kind, "keys") and hasattr(kind, "__getitem__"):  # A row of SQLite or asyncpg.
+    if hasattr(kind, "keys") and hasattr(kind, "__getitem__"):  # A SQLite or asyncpg row.
         names = [*value.keys()]
         return dict(value) if len(set(names)) == len(names) else [*zip(names, value, strict=True)]
 
-    has_own_text = kind.__str__ is not object.__str__  # Such as a network, which yields millions of addresses.
+    has_own_text = kind.__str__ is not object.__str__  # For example, a network yields millions of addresses.
     if isinstance(value, Iterator | Collection) or (isinstance(value, Iterable) and not has_own_text):
         return _read_elements(value)
     return value
 
 
 def _read_frame(frame: Any) -> Any:
-    """Return the rows of a data frame of pandas, with its index unless that only numbers them."""
+    """Return a pandas data frame's rows, including its index unless that is just row numbers."""
     if any(frame.index.names) or frame.index.dtype.kind != "i":
         frame = frame.reset_index(allow_duplicates=True)
     return frame.to_dict("records" if frame.columns.is_unique else "split")
 
 
 def _read_elements(elements: Iterable[Any]) -> list[Any]:
-    """Return the first elements. If a generator raises, a `FailedRead` follows what it has yielded."""
+    """Return the first elements. If the iterator raises, a `FailedRead` is appended."""
     values: list[Any] = []
     try:
         values.extend(islice(elements, MOST_ELEMENTS + 1))

@@ -1,4 +1,4 @@
-"""Make any result of a tool a text that can be stored. The tool has run, so a refusal would make it run again."""
+"""Convert any tool result to storable text. The tool has already run, so rejecting its result would run it again."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from mnemolog.domain.chat.model_apis.result_values import FailedRead, describe_v
 from mnemolog.domain.values.sizes import COMMAND_LIMIT, FACT_VALUE_LIMIT
 
 RESULT_BYTES = 1_000_000
-"""What stays of a result that is too large for a message, as JSON."""
+"""The size, as JSON, that an oversized result is truncated to."""
 _SEAL_BYTES = 256
 """What the sequencer adds to a message's fact: a salt, a digest, its number and its question's id."""
 _FIELD_BYTES = 10_000
-"""What a result's message takes in a command besides its text and its call's id. Most of it is for `given`."""
+"""The bytes that a result's message needs besides its text and call id, mostly for `given`."""
 RESULT_FIELDS = ("messages", "results")
-"""The fields of a request or an event that may hold results. Broken text in them is repaired, not rejected."""
+"""The request and event fields that may contain results. Invalid text in them is repaired rather than rejected."""
 _MOST_CHARACTER_BYTES = 6  # a control character, which JSON writes as \u0001
 _PLACEHOLDER_BYTES = 100  # room for "[… 1,234 characters are not stored …]"
 _MOST_BROKEN_SHARE = 0.1
-"""Text in an old encoding has a few bytes that are no UTF-8. Compressed data has about four in ten."""
+"""Text in a legacy encoding has few invalid UTF-8 bytes, whereas compressed data has about 40%."""
 OnLoss = Callable[[str, Exception | None], object]
-"""Is told the name of a type whose value cannot be written, and the error if reading it has raised one."""
+"""Called with the name of a type that cannot be serialised, and any error raised while reading it."""
 _Bytes = bytes | bytearray | memoryview
 _Scalar = str | int | float | None
 _MIME_FIELDS = ("mime_type", "mimeType", "media_type", "mediaType")
@@ -35,7 +35,7 @@ _SIGNATURES = {
     **dict.fromkeys(("SUQz", "T2dnUw"), "audio"),  # MP3, Ogg
     **dict.fromkeys(("JVBERi0", "UklGR"), "file"),  # PDF, and RIFF, which holds WebP or WAV
 }
-"""The first bytes of file formats, in Base64. Other Base64 may be a cursor or a key that the model must pass on."""
+"""File signatures in Base64. Other Base64 is kept, because it may be a cursor or key that the model needs."""
 _BASE64 = r"[\w+/-]{1000,}+=*"
 # As in "data:image/png;base64,iVBOR…", or "iVBOR…" alone.
 _MEDIA = re.compile(
@@ -45,9 +45,9 @@ _MEDIA = re.compile(
 
 
 def format_result(result: Any, room: int | None = None, *, on_loss: OnLoss | None = None) -> str:
-    """Return a text as it is, and anything else as JSON, but without media and within `room` bytes. Never raises.
+    """Convert a result to text or JSON, without media and within `room` bytes. Never raises.
 
-    A value that cannot be written becomes a placeholder. `on_loss` is called once for each such type.
+    Values that cannot be serialised become placeholders, and `on_loss` is called once for each such type.
     """
     if not isinstance(result, str):
         writer = _ResultWriter()
@@ -59,10 +59,11 @@ def format_result(result: Any, room: int | None = None, *, on_loss: OnLoss | Non
 
 
 def format_results(results: Sequence[Any], room: int) -> list[str]:
-    """Return the texts of results that are stored together. If they do not fit into `room`, the longest are cut."""
+    """Format results that are stored together, truncating the longest if they don't fit in `room`."""
     texts = [*map(format_result, results)]
 
-    # From the shortest on, each text may take an equal share of what is left. The first that exceeds it sets the limit.
+    # Starting with the shortest, give each text an equal share of the remaining room. The first to exceed it sets the
+    # limit.
     for place, size in enumerate(sorted(map(measure_json, texts))):
         share = room // (len(texts) - place)
         if size > share:
@@ -72,21 +73,21 @@ def format_results(results: Sequence[Any], room: int) -> list[str]:
 
 
 def format_request(results: Mapping[str, Any], other_fields: Any = None) -> dict[str, str]:
-    """Return the texts of results by their calls' keys, so that they fit into one request with its other fields."""
+    """Format results by call key, so that they fit in one request along with its other fields."""
     room = COMMAND_LIMIT - measure_json([*results, other_fields]) - _FIELD_BYTES * (len(results) + 1)
     return dict(zip(results, format_results([*results.values()], max(room, RESULT_BYTES)), strict=True))
 
 
 def fit_beside(text: str, other_fields: Mapping[str, Any]) -> str:
-    """Return a result's text whole if its message can be stored with these fields, and else cut."""
+    """Return a result's text, truncated only if its message could not otherwise be stored with these fields."""
     room = FACT_VALUE_LIMIT - _SEAL_BYTES - measure_json(other_fields)
     return text if measure_json(text) <= room else fit_result(text, min(room, RESULT_BYTES))
 
 
 def fit_result(text: str, room: int | None = None) -> str:
-    """Return a text without halves of surrogate pairs. Beyond `room` bytes, it loses its middle, and says so.
+    """Repair a text's lone surrogates. If it exceeds `room` bytes, replace its middle with a notice.
 
-    Without `room`, only a text that no message could hold is cut.
+    Without `room`, the text is only truncated if it could not fit in any message.
     """
     text = text if text.isascii() else join_pieces([text])
     limit = FACT_VALUE_LIMIT if room is None else room
@@ -94,7 +95,7 @@ def fit_result(text: str, room: int | None = None) -> str:
         return text
     room = RESULT_BYTES if room is None else room
 
-    # Characters differ in size, so a first cut may not suffice.
+    # Characters vary in size, so one cut may not be enough.
     fitted, length = text, len(text)
     while length and (size := measure_json(fitted)) > room:
         length = length * max(room - _PLACEHOLDER_BYTES, 0) // size
@@ -104,17 +105,17 @@ def fit_result(text: str, room: int | None = None) -> str:
 
 
 def measure_json(value: Any) -> int:
-    """Return the bytes that a value takes as JSON."""
+    """Return a value's size as JSON, in bytes."""
     return len(json.dumps(value, ensure_ascii=False, skipkeys=True, default=str).encode(errors="replace"))
 
 
 class _ResultWriter:
-    """Writes one result as JSON. A value that cannot be written costs only itself."""
+    """Serialises one result as JSON. A value that cannot be serialised does not affect the others."""
 
     def __init__(self) -> None:
         self.losses: dict[str, Exception | None] = {}
         self._entered: dict[int, object] = {}
-        """By id: the values that are being converted, and those that have led to a cycle."""
+        """The values being converted, and those that led to a cycle, by id."""
         self._cycle_count = 0
 
     def write(self, result: Any) -> str:
@@ -129,7 +130,7 @@ class _ResultWriter:
         """Convert a value within the result, or return a placeholder for it."""
         if isinstance(value, str | float | None):
             return value
-        if isinstance(value, FailedRead):  # The error's message may have a secret, so only the log gets it.
+        if isinstance(value, FailedRead):  # The error message may contain a secret, so it is only logged.
             self.losses[type(value.source).__name__] = value.error
             return f"[… reading further elements failed with {type(value.error).__name__} …]"
         if id(value) in self._entered:
@@ -141,18 +142,18 @@ class _ResultWriter:
         try:
             return self._convert(value, depth)
         except Exception as error:
-            # Endless nesting may also branch, so it is given up at its root.
+            # Infinite nesting may also branch, so give up at its root.
             if isinstance(error, RecursionError) and depth > 1:
                 raise
             return self._make_placeholder(value)
         finally:
-            # Objects that refer to each other are written once, and not once for each path between them.
+            # Write objects that refer to each other only once, rather than once per path between them.
             if self._cycle_count == earlier_cycles:
                 del self._entered[id(value)]
 
     def _convert(self, value: Any, depth: int) -> Any:
-        """Return a value that JSON can hold, with placeholders for binary data."""
-        if isinstance(value, Enum):  # A tool's schema offers the values, so the model can pass this one back.
+        """Return a JSON-compatible value, with placeholders for binary data."""
+        if isinstance(value, Enum):  # Tool schemas use the values, so the model can pass this one back.
             value = value.value
         if not isinstance(value, _Scalar):
             value = unpack_value(_dump_fields(value))
@@ -167,14 +168,14 @@ class _ResultWriter:
             return [self._convert_member(element, depth + 1) for element in value]
         if isinstance(value, _Bytes):
             return _decode_text(bytes(value))
-        if isinstance(value, BaseException):  # Its message alone may be empty, or read like a success.
+        if isinstance(value, BaseException):  # The message alone may be empty, or look like a success.
             return f"{type(value).__name__}: {value}".removesuffix(": ")
 
         text = describe_value(value)
         return self._make_placeholder(value) if text is None else text
 
     def _convert_mapping(self, fields: Mapping[Any, Any], depth: int) -> dict[Any, Any]:
-        """Convert a mapping. Base64 beside a media type is that type's data."""
+        """Convert a mapping, treating Base64 next to a media type as media data."""
         mime_type = next((fields[name] for name in _MIME_FIELDS if isinstance(fields.get(name), str)), "")
 
         plain = {}
@@ -190,7 +191,7 @@ class _ResultWriter:
 
 
 def _dump_fields(value: Any) -> Any:
-    """Dump an object as `dump_object` does. If pydantic fails on a model, dump each of its fields by itself."""
+    """Dump an object like `dump_object`. If pydantic fails on a model, dump each field separately."""
     try:
         return dump_object(value)
     except Exception:
@@ -207,7 +208,7 @@ def _dump_fields(value: Any) -> Any:
 
 
 def _decode_text(content: bytes) -> str:
-    """Return bytes that are text, such as the output of a process, as that text. Others become a placeholder."""
+    """Decode bytes that contain text, such as process output. Binary data becomes a placeholder."""
     if b"\0" in content:
         return "[file]"
     text = content.decode(errors="replace")

@@ -1,4 +1,4 @@
-"""Tell the person's messages in a request from the steps that are sent in the person's name."""
+"""Distinguish the user's own messages from tool steps that are sent with the user role."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _DIALOGUE_ROLES = ("user", "assistant", "tool")
 
 
 def find_roles(messages: Iterable[Any]) -> dict[int, str]:
-    """Return "user", "assistant" or "tool" for the place of each message that has one of these roles.
+    """Map the index of each user, assistant or tool message to its role.
 
-    Anthropic takes results in the user's role. OpenAI's tool messages cannot hold media, so clients send those in a
-    user's message directly after the result. Both count as the tool's.
+    Anthropic sends results with the user role. OpenAI's tool messages cannot contain media, so clients send media in a
+    user message right after the result. Both count as tool messages.
     """
     roles: dict[int, str] = {}
     previous_role = None
@@ -32,7 +32,7 @@ def find_roles(messages: Iterable[Any]) -> dict[int, str]:
 
 
 def _get_role(message: Any) -> Any:
-    """Return a message's role. Calls and results have none in OpenAI's Responses, and an SDK's object is a reply."""
+    """Return a message's role. Responses API calls and results have none, and SDK objects count as replies."""
     if not isinstance(message, Mapping):
         return "assistant"
     if "role" not in message:

@@ -1,6 +1,6 @@
-"""Tell whether a reply is known to have no text. If no reason shows, its text may be in an unknown field.
+"""Determine whether a reply really has no text, or may have it in an unknown field.
 
-A reply without words is stored if something explains that, and rejected otherwise, so that no answer is silently lost.
+A reply without text is only stored if there is an explanation, so that no answer is silently lost.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ _REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)  # such as `finish_reason` or `blockReason`
 # Such as `end_turn` or `MAX_TOKENS`.
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
-# The names of fields and events that hold no words, such as `usageMetadata`, `safetyRatings` or `ping`.
+# The names of fields and events that contain no text, such as `usageMetadata`, `safetyRatings` or `ping`.
 _BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
 _MAX_DEPTH = 4
 
 
 def explains_silence(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether a converted message shows that its model called a tool, only reasoned, was blocked or just ended."""
+    """Return whether a converted message shows that its model called a tool, only reasoned, was blocked or ended."""
     parts = _list_parts(metadata)
     kinds_by_part = [_list_kinds(part) for part in parts]
     if _names_tool([*metadata, *(kind for names in kinds_by_part for kind in names)]) or _is_blocked(
@@ -37,7 +37,7 @@ def explains_silence(metadata: Mapping[str, Any]) -> bool:
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
-    """Tell whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
+    """Return whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
     kinds = [kind for event in events for kind in _list_kinds(event)]
     if _names_tool(kinds) or _names_reasoning(kinds) or _is_blocked(events):
         return True
@@ -46,7 +46,7 @@ def explains_silent_stream(events: Sequence[Any]) -> bool:
 
 
 def _names_tool(names: Sequence[Any]) -> bool:
-    """Tell whether any name is that of a call, also of a tool that the provider runs."""
+    """Return whether any name refers to a tool call, including one that the provider runs."""
     return any(_TOOL_USE.search(str(name)) for name in names)
 
 
@@ -55,7 +55,7 @@ def _names_reasoning(names: Sequence[str]) -> bool:
 
 
 def _is_blocked(holders: Sequence[Any]) -> bool:
-    """Tell whether a reply has an unusual finish reason. Providers keep adding reasons for their filters."""
+    """Return whether a reply has an unusual finish reason. Providers keep adding reasons for their filters."""
     for holder in holders:
         for name, value in _iterate_fields(holder):
             is_reason = _END_FIELD.fullmatch(str(name)) and isinstance(value, str)
@@ -65,7 +65,7 @@ def _is_blocked(holders: Sequence[Any]) -> bool:
 
 
 def _only_ends(fields: Mapping[str, Any]) -> bool:
-    """Tell whether a reply has a finish reason, and no field that could hold text."""
+    """Return whether a reply has a finish reason, and no field that could hold text."""
     has_reason = any(_END_FIELD.fullmatch(str(name)) for name in fields)
     return has_reason and not any(_may_hold_text(str(name), value) for name, value in fields.items())
 
@@ -75,11 +75,11 @@ def _may_hold_text(name: str, value: Any) -> bool:
 
 
 def _is_empty(event: Any) -> bool:
-    """Tell whether an event of an unknown format cannot hold words, such as `{"type": "ping"}`."""
+    """Return whether an event in an unknown format cannot contain text, such as `{"type": "ping"}`."""
     if not isinstance(event, Mapping):
         return not event
     name, payload = open_event(event)
-    # An event without a name is judged by the names of its fields.
+    # Classify an unnamed event by its field names.
     if is_boundary(name) or _BOOKKEEPING.search(name or " ".join(map(str, event))):
         return not payload.get("text")
     return isinstance(delta := payload.get("delta"), Mapping) and _only_ends(delta)
@@ -106,7 +106,7 @@ def _list_kinds(part: Any) -> list[str]:
 
 
 def _iterate_fields(holder: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
-    """Yield the name and value of each field, also of nested objects. Lists are not entered."""
+    """Yield the name and value of each field, including nested objects but not the contents of lists."""
     if isinstance(holder, Mapping) and depth < _MAX_DEPTH:
         for name, field in holder.items():
             yield name, field

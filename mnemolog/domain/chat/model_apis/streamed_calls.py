@@ -1,12 +1,13 @@
-"""Join the tool calls of a stream. Their arguments come in pieces, and some streams repeat a call when it is whole.
+"""Assemble the tool calls in a stream. Arguments arrive in pieces, and some streams repeat a call once it is complete.
 
-An event can bring three things:
+An event can contain three things:
 
-- An *item* is a call or a result as a whole reply has it, though its arguments may still follow. From Anthropic:
-  `{"type": "content_block_start", "index": 1, "content_block": {"type": "tool_use", "id": "t1", "name": "pay"}}`
+- An *item* is a call or result in the same form as in a whole reply, though its arguments may still follow. From
+  Anthropic: `{"type": "content_block_start", "index": 1, "content_block": {"type": "tool_use", "id": "t1", "name":
+  "pay"}}`
 - A *piece* is more text for the arguments of an earlier item:
   `{"type": "content_block_delta", "index": 1, "delta": {"partial_json": "7}"}}`
-- A *fragment* has any of a call's id, name and arguments, and may begin a call or continue one. From Chat Completions:
+- A *fragment* contains any of a call's id, name and arguments, and can start or continue a call. From Chat Completions:
   `{"choices": [{"delta": {"tool_calls": [{"index": 0, "function": {"arguments": "7}"}}]}}]}`
 """
 
@@ -42,10 +43,10 @@ class _ObjectReader:
         self._depth = 0
         self._is_in_string = False
         self._escaped_place = -1
-        """The place of the character after a backslash, from the start of the piece that is read."""
+        """The position of the character after a backslash, relative to the current piece."""
 
     def read(self, pieces: Sequence[str]) -> None:
-        """Read the pieces that have come since the last call."""
+        """Read the pieces that have arrived since the last call."""
         for place in range(self._piece_count, len(pieces)):
             if self._has_ended:
                 self.is_whole = self.is_whole and not pieces[place].strip()
@@ -55,7 +56,7 @@ class _ObjectReader:
         self._piece_count = len(pieces)
 
     def _closes_object(self, piece: str) -> bool:
-        """Scan the next piece, and tell whether it closes the outermost brace. Braces within strings do not count."""
+        """Scan the next piece, and return whether it closes the outermost brace. Braces in strings are ignored."""
         for token in _JSON_SYNTAX.finditer(piece):
             if token.start() == self._escaped_place:
                 continue
@@ -68,15 +69,15 @@ class _ObjectReader:
                 if self._depth == 0:
                     return True
 
-        # If the piece ends with a backslash, this gives 0: the next piece begins with an escaped character.
+        # If the piece ends with a backslash, this gives 0, so the next piece starts with an escaped character.
         self._escaped_place -= len(piece)
         return False
 
 
 class _Draft:
-    """A call, a result or the start of a step, with the pieces of arguments that have followed it."""
+    """A call, result or step start, with the argument pieces received for it so far."""
 
-    def __init__(self, item: dict[str, Any]) -> None:  # No data class: each hook loads this module.
+    def __init__(self, item: dict[str, Any]) -> None:  # Not a dataclass, because every hook loads this module.
         self.item = item
         self.pieces: list[str] = []
         self.is_open = False
@@ -84,7 +85,7 @@ class _Draft:
         self._reader = _ObjectReader()
 
     def merge(self, fragment: Item) -> None:
-        """Append a fragment's arguments, and take those of its other fields that are still missing."""
+        """Append a fragment's arguments, and fill in any other fields that are still missing."""
         fields = dict(fragment)
         arguments = calls.get_arguments(fragment)
         if isinstance(arguments, str):
@@ -95,20 +96,20 @@ class _Draft:
         _add_partial_arguments(self.item, fragment.get("partial_args") or fragment.get("partialArgs"))
 
     def build(self) -> Item:
-        """Return the item with its joined pieces as arguments, unless an event has brought the whole arguments."""
+        """Return the item with its joined pieces as arguments, unless an event supplied the complete arguments."""
         if calls.get_arguments(self.item) or not self.pieces:
             return self.item
         return {**self.item, "arguments": join_pieces(self.pieces)}
 
     def is_cut(self) -> bool:
-        """Tell whether a part of the arguments may be missing. JSON text shows that by itself."""
+        """Return whether the arguments may be incomplete. For JSON, this is checked by parsing them."""
         arguments = calls.get_arguments(self.build())
         if isinstance(arguments, str) and not calls.has_free_text(self.item):
             return not _is_json(arguments)
         return self.is_open
 
     def has_whole_arguments(self) -> bool:
-        """Tell whether the arguments are complete: pieces that form a JSON object, or an object that came parsed."""
+        """Return whether the arguments are complete, either as pieces that form a JSON object or as a parsed object."""
         if not self.pieces or not self.pieces[-1].rstrip().endswith("}"):
             return any(isinstance(self.item.get(name), Mapping) for name in ("arguments", "args"))
         self._reader.read(self.pieces)
@@ -116,22 +117,22 @@ class _Draft:
 
 
 class _Drafts:
-    """The calls and results of a stream so far, in their order."""
+    """The calls and results in a stream so far, in order."""
 
     def __init__(self) -> None:
         self.all: list[_Draft] = []
         self._by_id: dict[str, _Draft] = {}
-        self._by_index: dict[int | None, _Draft] = {}  # under None is the newest call, for streams without indexes
+        self._by_index: dict[int | None, _Draft] = {}  # None maps to the newest call, for streams without indexes
 
     def add_event(self, event: Item) -> None:
         """Merge a stream event into the drafts: whole calls and results, call fragments, or a piece of arguments."""
         name, payload = open_event(event)
         index = _get_index(payload) if name else None
-        if name and read_event(event):  # words: the model has seen the results before them
+        if name and read_event(event):  # text means that the model has seen the earlier results
             self._add_item(NEXT_STEP, index)
             return
 
-        if payload.get("incomplete") is True:  # Anthropic disowns this block. A fallback model may go on after it.
+        if payload.get("incomplete") is True:  # Anthropic discarded this block. A fallback model may continue after it.
             if draft := self._by_index.pop(index, None):
                 draft.item = {}
             return
@@ -141,7 +142,7 @@ class _Drafts:
         for item in items:
             if name == "content_block_start" and self._reuses_id(item, index):
                 self._begin({**item}, index)
-                self._by_id[calls.get_id(item)] = _Draft({})  # Two calls have this id, so it names neither.
+                self._by_id[calls.get_id(item)] = _Draft({})  # Two calls share this id, so it identifies neither.
             else:
                 self._add_item(item, index)
         for fragment in fragments:
@@ -151,7 +152,7 @@ class _Drafts:
         self._track_boundary(name, payload, self.all[known_count:])
 
     def _reuses_id(self, item: Item, index: int | None) -> bool:
-        """Tell whether a call at a new index has the id of an earlier call."""
+        """Return whether a call at a new index has the id of an earlier call."""
         return index not in self._by_index and calls.is_call(item) and calls.get_id(item) in self._by_id
 
     def _track_boundary(self, name: str, event: Item, new_drafts: Sequence[_Draft]) -> None:
@@ -192,7 +193,7 @@ class _Drafts:
         is_whole = bool(draft and name and draft.has_whole_arguments())
         if draft is None or (name and _begins_another_call(fragment, draft, is_whole=is_whole)):
             draft = self._begin({}, index, call_id)
-        elif is_whole:  # The stream repeats a call that it has finished.
+        elif is_whole:  # The stream is repeating a finished call.
             return draft
 
         draft.merge(fragment)
@@ -232,7 +233,7 @@ def format_open_calls(items: Sequence[Item]) -> list[dict[str, Any]]:
 
 
 def ends_within_call(events: Sequence[Any]) -> bool:
-    """Tell whether a stream that gives no reason for its end may lack a part of a call."""
+    """Return whether a stream without a finish reason may have ended in the middle of a call."""
     drafts = _read_drafts(events)
     items = [{**draft.build(), "is_cut": draft.is_cut()} for draft in drafts]
     return any(call["is_cut"] for call in calls.select_open_calls(items))
@@ -240,7 +241,7 @@ def ends_within_call(events: Sequence[Any]) -> bool:
 
 def _read_drafts(events: Sequence[Any]) -> list[_Draft]:
     events = [event for event in events if isinstance(event, Mapping)]
-    # The stream helper of OpenAI's client passes each chunk on, and repeats its content in events of its own.
+    # OpenAI's stream helper wraps each chunk, and repeats its content in additional events.
     chunks = [event["chunk"] for event in events if isinstance(event.get("chunk"), Mapping)]
     drafts = _Drafts()
     for event in chunks or events:
@@ -249,7 +250,7 @@ def _read_drafts(events: Sequence[Any]) -> list[_Draft]:
 
 
 def _split_event(name: str, payload: Item) -> tuple[list[Item], list[Item]]:
-    """Return an event's items and its fragments. A chunk has the `name` ""."""
+    """Return an event's items and fragments. For chunks, `name` is ""."""
     message = find_message(payload)
     langchain_fragments = calls.list_field_calls(message, ["tool_call_chunks"])
     fragments = calls.list_field_calls(message)
@@ -257,25 +258,25 @@ def _split_event(name: str, payload: Item) -> tuple[list[Item], list[Item]]:
     wraps_fragments = is_piece(name) and fragments
     if name and not wraps_fragments and (calls.is_call(payload) or calls.is_result(payload)):
         return [payload], langchain_fragments  # Nothing inside its arguments or its output is a call.
-    if langchain_fragments:  # The rest of such a chunk is a guess at the whole call, and the provider's own pieces.
+    if langchain_fragments:  # The rest of the chunk is just LangChain's guess and the provider's raw pieces.
         return [], langchain_fragments
     return [*_find_items(name, payload, message)], fragments
 
 
 def _has_parsed_arguments(fragment: Item) -> bool:
-    """Tell whether a fragment's arguments are an object, as Ollama's are. No more of them can follow."""
+    """Return whether a fragment's arguments are an object, as in Ollama, which means that they are complete."""
     return any(isinstance(fragment.get(name), Mapping) for name in ("arguments", "args", "input"))
 
 
 def _will_continue(call: Item) -> bool:
-    """Tell whether Gemini announces more of a call."""
+    """Return whether Gemini indicates that more of a call will follow."""
     return bool(call.get("willContinue") or call.get("will_continue"))
 
 
 def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
-    """Yield the calls and results in an event's fields and in its message, and a new step for any words."""
-    # An event may hold a call in any field, such as `content_block` or `item`. Vercel's `data-…` and `raw` events carry
-    # the program's and the provider's own data.
+    """Yield the calls and results in an event's fields and message, and a new step for any text."""
+    # A call can be in any field, such as `content_block` or `item`. Skip Vercel's `data-…` and `raw` events, which
+    # carry program and provider data.
     candidates = [*event.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
     parts = list_parts(message)
     if any(map(get_text, parts)):
@@ -291,7 +292,7 @@ def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
 
 
 def _list_past_results(chunk: Item) -> list[Item]:
-    """Return the results of the calls that Google's client has run itself, and of which it attaches a history."""
+    """Return the results of calls that Google's client ran itself, from the history that it attaches."""
     history = chunk.get("automatic_function_calling_history") or chunk.get("automaticFunctionCallingHistory")
     if not isinstance(history, list):
         return []
@@ -300,7 +301,7 @@ def _list_past_results(chunk: Item) -> list[Item]:
 
 
 def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bool:
-    """Tell whether a piece with a name is a new call. Some servers give all calls one index, or repeat the name."""
+    """Return whether a named fragment starts a new call. Some servers reuse one index, or repeat the name."""
     if (call_id := calls.get_id(fragment)) and calls.get_id(draft.item):
         return call_id != calls.get_id(draft.item)
     if not draft.item.get("name"):
@@ -309,7 +310,7 @@ def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bo
 
 
 def _add_partial_arguments(call: dict[str, Any], partial_arguments: Any) -> None:
-    """Add the values that Gemini streams as `{"jsonPath": "$.city", "stringValue": "Os"}`. A path stays one key."""
+    """Add the values that Gemini streams as `{"jsonPath": "$.city", "stringValue": "Os"}`. Each path is one key."""
     for partial in partial_arguments if isinstance(partial_arguments, list) else ():
         if isinstance(partial, Mapping) and isinstance(arguments := call.get("args") or {}, Mapping):
             path = str(partial.get("json_path") or partial.get("jsonPath")).removeprefix("$.")

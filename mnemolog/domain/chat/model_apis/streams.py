@@ -1,4 +1,4 @@
-"""Read the words of a stream, a list of chunks or events. The events are never kept: some repeat the request.
+"""Extract the text from a stream of chunks or events. Events are never stored, because some repeat the request.
 
 A *chunk* has the form of a whole response, such as `{"choices": [{"delta": {"content": "Hi"}}]}`. An *event* has a
 name, such as `{"type": "content_block_delta", "delta": {"type": "text_delta", "text": "Hi"}}`.
@@ -25,13 +25,13 @@ _LAST_EVENTS = {
     "response.created": "response.completed",  # OpenAI's Responses
     "messageStart": "messageStop",  # Bedrock
 }
-"""The event that ends a complete stream, by the event that begins it."""
+"""Maps the event that starts a stream to the event that must end it."""
 
 
 class MessageBreaks:
-    """Puts a line break between two messages in one stream of OpenAI's Responses, as the whole response gets one.
+    """Inserts line breaks between the messages in an OpenAI Responses stream, to match the non-streamed text.
 
-    Their events differ in an index: `{"type": "response.output_text.delta", "output_index": 2, "delta": "It"}`.
+    Messages are distinguished by index: `{"type": "response.output_text.delta", "output_index": 2, "delta": "It"}`.
     """
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class MessageBreaks:
         self._ends_with_space = True  # so that the first message gets no break
 
     def separate(self, event: Any, words: str) -> str:
-        """Return an event's words, after a line break if they would otherwise stick to another message."""
+        """Return an event's text, preceded by a line break if it would otherwise run into another message."""
         if not words or not isinstance(event, Mapping) or event.get("type") != "response.output_text.delta":
             return words
 
@@ -50,19 +50,19 @@ class MessageBreaks:
 
 
 def is_stream(content: Any) -> bool:
-    """Tell whether a reply's content is a list of chunks or events, and not the parts of a whole message."""
+    """Return whether a reply's content is a list of chunks or events, rather than the parts of a whole message."""
     if not isinstance(content, list | tuple):
         return False
     if any(is_chunk(element) or read_event(element) is not None for element in content):
         return True
 
-    # A stream without words shows only in the names of its events. A list with text parts is still a message.
+    # A stream without text can only be recognised by its event names. A list with text parts is still a message.
     names = (open_event(element)[0] for element in content if isinstance(element, Mapping))
     return any(is_piece(name) or is_boundary(name) for name in names) and not _read_whole(content)
 
 
 def lacks_last_event(reply: Any) -> bool:
-    """Tell whether a stream lacks the end that its own protocol demands. Chat Completions has no such event."""
+    """Return whether a stream is missing the final event that its protocol requires. Chat Completions has none."""
     if not isinstance(reply, list | tuple):
         return False
 
@@ -82,7 +82,7 @@ def read_stream(events: Sequence[Any]) -> str:
     if any(map(is_chunk, events)):
         return join_pieces([_read_chunk(event) for event in events])
 
-    # Without any pieces, the words may still be in an event that has the finished message.
+    # If there were no deltas, the text may still be in an event that contains the finished message.
     for event in reversed(events):
         if isinstance(event, Mapping):
             message = find_message(event.get("item", event))
@@ -92,14 +92,14 @@ def read_stream(events: Sequence[Any]) -> str:
 
 
 def read_piece(event: Any) -> str:
-    """Return the words that one chunk or event adds to its stream."""
+    """Return the text that one chunk or event adds to its stream."""
     if isinstance(event, str):
         return event
     return read_event(event) or (_read_chunk(event) if is_chunk(event) else "")
 
 
 def _read_chunk(chunk: Any) -> str:
-    """Return the model's words in a chunk. A chunk that repeats the request, or has a tool's result, has none."""
+    """Return the model's text in a chunk, ignoring chunks that repeat the request or contain a tool result."""
     if not is_chunk(chunk):
         return get_text(chunk) or ""
     message = find_message(chunk)

@@ -1,8 +1,9 @@
-"""Find the thinking that Claude has signed.
+"""Find and remove Claude's signed thinking.
 
-Its signature is valid only after the very messages for which it was made. A question is sent with its context, and
-resent without. So signed thinking must be dropped before the newest question, and from the steps that were written
-with another context. All other reasoning stays: OpenAI and DeepSeek want theirs back, and Gemini its signatures.
+A signature is only valid after the exact messages that it was created for, but a question is first sent with its
+context and later resent without it. Signed thinking must therefore be dropped before the latest question, and from
+steps that were written with a different context. Other reasoning is kept, because OpenAI and DeepSeek expect theirs
+back, as does Gemini its signatures.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from collections.abc import Mapping
 from typing import Any
 
 _BLOCK_FIELDS = ("content", "thinking_blocks", "reasoning_details")
-"""Where a message has its thinking: in Anthropic's own form, in LiteLLM's, and in OpenRouter's."""
+"""The fields that contain thinking in Anthropic's, LiteLLM's and OpenRouter's formats."""
 
 
 def drop_signed_thinking(message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a message's fields without signed thinking. A field that had nothing else is left out."""
+    """Return a message's fields without signed thinking, omitting any field that becomes empty."""
     kept = dict(message)
     for name in _BLOCK_FIELDS:
         blocks = message.get(name)
@@ -29,7 +30,7 @@ def drop_signed_thinking(message: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def is_signed_thinking(block: object) -> bool:
-    """Tell whether a content block, or an item in the form of OpenAI's Responses, is signed or redacted thinking."""
+    """Return whether a content block or Responses API item is signed or redacted thinking."""
     if not isinstance(block, Mapping):
         return False
 
@@ -40,12 +41,12 @@ def is_signed_thinking(block: object) -> bool:
         return False
 
     match block:
-        case {"format": str(provider)} if provider != "unknown":  # OpenRouter says whose it is.
+        case {"format": str(provider)} if provider != "unknown":  # OpenRouter identifies the provider.
             return provider.startswith("anthropic")
         case {"provider_data": {"thinking_blocks": [_, *_] as blocks}}:  # The OpenAI Agents SDK, through LiteLLM.
             return any(map(is_signed_thinking, blocks))
         case {"encrypted_content": str(signature), "id": str(identifier)} if signature:
-            return not identifier.startswith("rs_")  # OpenAI's own reasoning is bound to no request.
+            return not identifier.startswith("rs_")  # OpenAI's own reasoning is not tied to a request.
 
     holders = [block, *(value for value in block.values() if isinstance(value, Mapping))]
     return kind.startswith("redacted") or any(one.get("signature") or one.get("redacted_content") for one in holders)

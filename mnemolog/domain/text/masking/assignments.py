@@ -1,12 +1,12 @@
 """Mask the values of assignments, such as `DB_PASS=…`, `"apiKey": "…"` and `--token …`.
 
-No list of names decides. A value of random characters is masked under any name, and a name that speaks of a secret only
-lowers the bar, down to a password of plain words.
+There is no fixed list of names. Random-looking values are masked under any name, and a name that suggests a secret just
+lowers the threshold (the *bar*), down to passwords made of plain words.
 
-1. Find a name and what joins it to a value (`_compile_assignment`).
-2. Choose the bar from the name, and from how surely this is an assignment (`_choose_bar`).
-3. Find how far the value goes (`_choose_extent`).
-4. Mask the value if it meets the bar and is no code (`_is_secret`, `_is_code`).
+1. Find a name and the separator before its value (`_compile_assignment`).
+2. Choose the bar from the name, and from how clearly this is an assignment (`_choose_bar`).
+3. Find where the value ends (`_choose_extent`).
+4. Mask the value if it meets the bar and is not code (`_is_secret`, `_is_code`).
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from mnemolog.domain.text.masking.values import (
 )
 
 _JUDGED_CHARACTERS = 200
-"""Only the beginning of a value is judged. Otherwise a run of assignments would take quadratic time."""
+"""Only the start of a value is checked, so that a long run of assignments does not take quadratic time."""
 
 # ---- an assignment, up to the start of its value ---------------------------------------------------------------------
 
 _ANY_SIGN = r"[:=>\d\uff1a\uff1d]|ENV "
-"""A text without any of these has no assignment. A digit is enough, as in `password is hunter2`."""
+"""Every assignment contains one of these. A digit is enough, as in `password is hunter2`."""
 _QUOTE = r"\\?[\"'`]"  # ", or \" within JSON
 _GAP = r"[ \t\u00a0\u202f\u3000]{0,40}+"
 
@@ -39,7 +39,7 @@ _NAME_START = r"(?:\\n|(?<![\w.-])|(?=[^\x00-\x7f]))"  # not within a word; or a
 _AFTER_ENV = r"(?P<docker>(?<=ENV )(?<![^\n]ENV ))?"  # set if the line begins with `ENV `
 _ASCII_NAME = r"-{0,2}[A-Za-z_][\w.-]{0,80}+"  # DB_PASS, spring.datasource.password, --token
 _QUALIFIER = r"[^\x00-\x7f\s\u3000-\u3002\uff01-\uff1f]{0,10}+(?: [^\s\d:=_\".,\uff1a]{1,20}+){0,5}+(?=\"?\s?[:\uff1a])"
-"""Many languages say whose password it is after the name: "contraseña de la base de datos: …"."""
+"""Many languages put a qualifier after the name, as in "contraseña de la base de datos: …"."""
 _TRANSLATED_NAME = f"(?iu:(?:{NAMES})(?:{_QUALIFIER})?)"  # Passwort, 密码
 
 _TIGHT = r"(?P<tight>=(?![\s>]|=[= ]))"  # NAME=value, but not `name=> x` or `name== x`
@@ -66,22 +66,22 @@ _VALUE_START = rf"(?=\S)(?:{_TYPOGRAPHIC_QUOTE}|(?P<quote>{_QUOTE}))?"
 
 _NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"  # the words of apiKey, or of API_KEY
 _PASSCODE_NAME = r"(?:pass(?:word|wd|phrase|code)|(?<![a-z])(?:pass|pwd?|pin|mnemonic))$"
-"""What a person chooses: "db password", "smtp pass"."""
+"""Names for secrets that people choose, such as "db password" or "smtp pass"."""
 _AMBIGUOUS_NAMES = frozenset({"pass", "pin", "pwd"})
-"""Alone, these mean other things, too."""
+"""On their own, these names can also mean other things."""
 _CREDENTIAL_NAME = r"(?:secret|token|credentials?|(?:api|access|secret|private|account|auth|token) ?key)$"
-"""What a service issues: "client secret", "openai api key"."""
+"""Names for secrets that services issue, such as "client secret" or "openai api key"."""
 _HINT = r"secret|passw|token(?!s|i[sz])|credential|key\b|\b(?:pass|pwd|keys|auth|salt|pepper|seed|signature|cookies?)\b"
-"""A word anywhere in a name that may speak of a secret: "secret key base", "hash salt", but not "max tokens"."""
+"""Words anywhere in a name that suggest a secret, as in "secret key base" or "hash salt", but not "max tokens"."""
 _DESCRIPTION = (
     r"\b(?:ids?|[ug]uid|sha|hash|digest|checksum|integrity|commit|head|rev|revision|ref|version|tag|branch|name|type"
     r"|file|path|dir|url|uri|host|address|model|format|pattern|regex|prefix|header)$"
 )
-"""The last word of a name whose value is public, or describes a secret without being one: "commit sha", "key file"."""
+"""Final words that mark a value as public, or as only describing a secret, as in "commit sha" or "key file"."""
 
 # ---- the text around an assignment -----------------------------------------------------------------------------------
 
-_LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"  # what is before the name in `export NAME=…`
+_LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"  # the text before the name in `export NAME=…`
 _INDENTATION = r"(?:\A|\n) {2,40}\Z"
 _SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"  # PORT=5432, # TITLE="My shop"
 _LAST_WORD = r"\w+\r?(?:\n|\Z)"  # `swordfish`, and then the end of the line
@@ -90,16 +90,16 @@ _LAST_WORDS = r"\w+(?: \w+)*\r?(?:\n|\Z)"  # `correct horse battery`, and then t
 # ---- how far a value goes --------------------------------------------------------------------------------------------
 
 _SURROUNDINGS = r"[\"'`*.,;:?)\]}]{1,6}+(?:\s|\Z)|[;,&][A-Za-z ]{2,20}=|[\"'],|\\n"
-"""What follows a value within a line: closing quotes and punctuation as in `…").`, or the next pair, `;User Id=`."""
+"""Matches what follows an inline value: closing quotes and punctuation (`…").`), or the next pair (`;User Id=`)."""
 _ENDS_BY_SEPARATOR = {"?": "&#", "&": "&#", ";": ";"}
-"""What ends a value, by the character before its name: `?key=…&page=2`, `Server=db;Password=…;`."""
+"""The characters that end a value, keyed by the one before its name: `?key=…&page=2`, `Server=db;Password=…;`."""
 _REST_OF_LINE = r"(?:\S|[ \t]{1,9}+(?![\s#]|\\\r?\n|\Z|[A-Z_]{2,80}=))*+"
-"""Words up to a comment, a line's continuation or the next variable: `correct horse` in `correct horse # old`."""
+"""Matches words up to a comment, continuation or next variable, such as `correct horse` in `correct horse # old`."""
 _UNSPACED = r"\u0e00-\u0eff\u3005\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af"  # Thai, Lao, Japanese, Chinese, Korean
 _PUNCTUATION = r"\u00ab\u00bb\u060c\u0964\u2000-\u206f\u3000-\u303f\uff08\uff09\uff0c\uff1b"  # « » … 。
 _SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"  # each character of `Müller#7`
 _UNSPACED_PART = rf"(?:(?<![\w!])[{_UNSPACED}]{{1,12}}+|[{_UNSPACED}]{{1,4}}+)(?=[!-~]{{3}})"
-"""In scripts without spaces, the sentence continues right after a password. So only a few such letters count.
+"""In scripts without spaces, the sentence continues directly after a password, so only a few such letters count.
 
 They do not count at the end of the value: `小明2024` is the value in `小明2024请保密`.
 """
@@ -107,7 +107,7 @@ They do not count at the end of the value: `小明2024` is the value in `小明2
 # ---- values ----------------------------------------------------------------------------------------------------------
 
 _LONG_RUN = r"(?=[!-~]{16})\S{0,24}?[A-Za-z\d]{4}"
-"""What every random value has, as a quick test: 16 characters without a space, and four letters or digits in a row."""
+"""A quick test that every random value passes: 16 characters without a space, and four alphanumerics in a row."""
 _MESSAGE = r"[A-Z][a-z]+(?: [a-z\d]+){2,}[.!]?"  # Must have 8 characters.
 _BASE64 = r"(?=.*[a-z])(?=.*[A-Z])[\w+/-]+=*"  # dGhpcyBpcw==
 _LOOKUP = r"[a-z]+\.(?:env\.|[\w.]+[(\[])"  # process.env.KEY, os.environ["KEY"]
@@ -130,7 +130,7 @@ _LEAST_CHARACTERS = {_Bar.LONG_RANDOM: 24, _Bar.RANDOM: 16, _Bar.PASSWORD_LIKE: 
 
 
 def mask_assignments(text: str) -> str:
-    """Return a text with `MASK` in place of the values that are secrets."""
+    """Replace assigned values that are secrets with `MASK`."""
     if not re.search(_ANY_SIGN, text):
         return text
 
@@ -148,14 +148,17 @@ def mask_assignments(text: str) -> str:
 
 @cache
 def _compile_assignment(*, with_translations: bool) -> re.Pattern[str]:
-    """Return the pattern of an assignment. The translated names are slow to compile, and most texts have none."""
+    """Return the assignment pattern.
+
+    Translated names are optional, because they are slow to compile and rarely needed.
+    """
     name = f"{_TRANSLATED_NAME}|{_ASCII_NAME}" if with_translations else _ASCII_NAME
     link = f"{_TIGHT}|{_DECLARED}|{_FIELD}|{_SPACED}|{_BESIDE}"
     return re.compile(f"(?a){_NAME_START}{_AFTER_ENV}(?P<name>{name})(?:{link}){_VALUE_START}")
 
 
 def _find_secret_end(assignment: re.Match[str]) -> int | None:
-    """Return where the value ends, if it is a secret."""
+    """Return the end position of the value if it is a secret, and otherwise None."""
     bar = _choose_bar(assignment)
     if bar is _Bar.NOTHING:
         return None
@@ -178,14 +181,14 @@ def _read_value(extent: re.Pattern[str], text: str, start: int, end: int) -> str
 
 
 def _choose_least_length(assignment: re.Match[str], bar: _Bar) -> int:
-    """People choose short passwords, so the name decides on the length, even where the value must look like one."""
+    """Return a secret's minimum length. Password names allow shorter values, because people choose short passwords."""
     is_labelled = not assignment["beside"] and _weigh_name(assignment["name"]) is _Bar.ANY_WORD
     return _LEAST_CHARACTERS[max(bar, _Bar.ANY_WORD) if is_labelled else bar]
 
 
 @lru_cache(maxsize=256)
 def _weigh_name(name: str) -> _Bar:
-    """Return the bar that a name sets by itself."""
+    """Return the masking threshold for a name on its own."""
     translated = re.search(NAMES, name.lower())
     words = " ".join(re.findall(_NAME_WORD, name)).lower()
     if translated and translated.end() == len(name):
@@ -204,13 +207,13 @@ def _weigh_name(name: str) -> _Bar:
 
 
 def _choose_bar(assignment: re.Match[str]) -> _Bar:
-    """Return the name's bar, adjusted by how surely the text assigns a value to it."""
+    """Return the masking threshold for a name, adjusted for how clearly the text is an assignment."""
     name = assignment["name"]
     bar = _weigh_name(name)
     if assignment["beside"]:
         return _choose_bar_without_sign(name, bar)
 
-    # A variable of the environment is in capitals, but so is a label such as `BEFORE:`.
+    # Environment variables are uppercase, but so are labels such as `BEFORE:`.
     is_variable = name.isupper() and (assignment["tight"] or "_" in name or bar > _Bar.LONG_RANDOM)
     if is_variable:
         bar = _Bar(bar + 1)
@@ -219,11 +222,11 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
         return bar
     if bar is _Bar.ANY_TEXT and _is_yaml(assignment):
         return bar
-    return min(bar, _Bar.PASSWORD_LIKE)  # A plain word after a colon may be a type, or begin a sentence.
+    return min(bar, _Bar.PASSWORD_LIKE)  # A plain word after a colon may be a type or the start of a sentence.
 
 
 def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
-    """Without a sign, a name and a value may be any neighbours in a sentence or a list."""
+    """Return the threshold when there is no separator, so the two words may just be adjacent in a sentence."""
     if bar <= _Bar.LONG_RANDOM or name.lower() == "pass":
         return _Bar.NOTHING
     if name.startswith("--") or bar is _Bar.ANY_WORD:
@@ -232,13 +235,13 @@ def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
 
 
 def _is_yaml(assignment: re.Match[str]) -> bool:
-    """Tell whether a value is plain words up to the end of its line. Several words count only in an indented line."""
+    """Return whether a value is plain words up to the end of its line. Multiple words require an indented line."""
     is_indented = re.search(_INDENTATION, _look_behind(assignment))
     return bool(re.match(_LAST_WORDS if is_indented else _LAST_WORD, _look_ahead(assignment)))
 
 
 def _is_setting(assignment: re.Match[str]) -> bool:
-    """Tell whether an assignment is from a shell, a settings file or a connection string, rather than from code."""
+    """Return whether an assignment is from a shell, a settings file or a connection string, rather than from code."""
     if not assignment["tight"]:
         return bool(assignment["declared"])
     name = assignment["name"]
@@ -255,7 +258,7 @@ def _begins_line(assignment: re.Match[str]) -> bool:
 
 
 def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
-    """Return the pattern of the whole value."""
+    """Return a pattern that matches the whole value."""
     if quote := assignment["quote"]:
         return rf"(?:(?!{re.escape(quote)})(?:\\.|[^\r\n]))*+"  # up to the same quote, unless it is escaped
     if assignment["field"] == ">":
@@ -271,21 +274,21 @@ def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
 
 
 def _choose_inline_extent(assignment: re.Match[str], bar: _Bar) -> str:
-    """Return the pattern of a value within a sentence, a command, a URL or a connection string."""
+    """Return a pattern for a value inside a sentence, command, URL or connection string."""
     separator = _look_behind(assignment)[-1:] if assignment["tight"] else ""
     ends = _ENDS_BY_SEPARATOR.get(separator, "")
     return rf"(?:(?!{_SURROUNDINGS})(?:{_choose_characters(assignment, bar)})(?<![{ends}`]))*+"
 
 
 def _choose_characters(assignment: re.Match[str], bar: _Bar) -> str:
-    """Return the pattern of a piece of a value. A password that somebody chose may have any letters."""
+    """Return a pattern for a value's characters. Passwords that people choose can contain any letters."""
     if bar < _Bar.PASSWORD_LIKE or assignment.string.isascii():
         return "[!-~]"
     return _SPACED_CHARACTER if assignment["beside"] else f"{_SPACED_CHARACTER}|{_UNSPACED_PART}"
 
 
 def _takes_line(assignment: re.Match[str]) -> bool:
-    """Tell whether the words after a variable's first one belong to its value, and not to a command or a sentence."""
+    """Return whether the rest of the line is part of a variable's value, rather than a command or sentence."""
     line, _, below = _look_ahead(assignment).partition("\n")
     first_word, *words = line.split() or [""]
     if not words or is_placeholder(first_word):
@@ -312,10 +315,10 @@ def _look_ahead(assignment: re.Match[str]) -> str:
 
 
 def _is_secret(value: str, bar: _Bar) -> bool:
-    """Tell whether a value meets the bar."""
+    """Return whether a value meets the bar."""
     if is_placeholder(value) or is_location(value):
         return False
-    if MASK in value and " " not in value:  # A shape has taken a part of it.
+    if MASK in value and " " not in value:  # Part of it was already masked.
         return bar >= _Bar.PASSWORD_LIKE
     if bar is _Bar.ANY_TEXT:
         return True
@@ -332,7 +335,7 @@ def _is_secret(value: str, bar: _Bar) -> bool:
 
 
 def _is_code(value: str, assignment: re.Match[str]) -> bool:
-    """Tell whether an unquoted value is an expression or an identifier in code."""
+    """Return whether an unquoted value is an expression or an identifier in code."""
     if is_random(value):
         return False
     if _is_setting(assignment):
@@ -340,7 +343,7 @@ def _is_code(value: str, assignment: re.Match[str]) -> bool:
     if re.search(_CODE_SIGN, value):
         return True
 
-    # In YAML or after an option, a password such as `hunter22` has the form of an identifier.
+    # In YAML or after an option, a password such as `hunter22` looks like an identifier.
     name = assignment["name"]
     is_password = _weigh_name(name) is _Bar.ANY_WORD and "pass" not in value.lower()
     if is_password or name.startswith("--"):

@@ -1,6 +1,6 @@
-"""The usual words for a password in other languages than English, as a pattern in lower case.
+"""A lowercase pattern for the common words for "password" in languages other than English.
 
-A name that is not here still has its value masked if that is random.
+Values under other names are still masked if they look random.
 """
 
 NAMES = (
@@ -10,6 +10,6 @@ NAMES = (
     "|비밀 ?번호|비번|암호|패스워드|पासवर्ड|รหัสผ่าน|كلمة (?:ال)?(?:مرور|سر)"
 )
 IS_WORDS = "ist|lautet|es|est|é|è|это"
-"""The words for "is" that stand between spaces."""
+"""Words for "is" that are surrounded by spaces."""
 IS_PARTICLES = "[是为為は는은]"
 """The words for "is" that are attached to the name."""

@@ -1,4 +1,4 @@
-"""Mask values that are secrets in any context: a token with its issuer's prefix, a private key, a login."""
+"""Mask values that are secrets in any context, such as prefixed tokens, private keys and logins."""
 
 from __future__ import annotations
 
@@ -24,30 +24,30 @@ _TOKENS = (
     r"AGE-SECRET-KEY-1[A-Z0-9]{58}",
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
-# Up to eight options of a command, each perhaps with a value: ` -h db -u root`.
+# Up to eight command options, each with an optional value, such as ` -h db -u root`.
 _OPTIONS = r"(?: -[^\s|;&]{1,100}+(?: [^\s|;&-][^\s|;&]{0,100}+)?+){0,8}?"
-# A sign that a command logs in: `login`, ` -u ann` or ` --user=ann`.
+# Indicates that a command logs in: `login`, ` -u ann` or ` --user=ann`.
 _LOGIN = r"(?:login|auth|pass(?:wd)?| (?:-[uU]|--user(?:name)?)[ =](?!-)[^\s|;&]{1,100}+)"
-# A group with six or more characters: all between two quotes, or else one word.
+# Captures six or more characters, either between quotes or as one word.
 _ARGUMENT = r"((?<=')[^'\n]{6,200}+(?=')|(?<=\")[^\"\n]{6,200}+(?=\")|[^\s\"'`]{6,}+)"
 _JUDGED_CHARACTERS = 200  # `is_secret` sees only the start of a value
 
 
 def _is_given(value: str) -> bool:
-    """Tell whether a value is a real one, unlike `$TOKEN` or `<your key>`."""
+    """Return whether a value is real, rather than a placeholder such as `$TOKEN` or `<your key>`."""
     return not is_placeholder(value)
 
 
 def _is_chosen(value: str) -> bool:
-    """Tell whether the value after `-p` looks like a password, unlike `8080:80` or `/tmp/build`."""
+    """Return whether the value after `-p` looks like a password, unlike `8080:80` or `/tmp/build`."""
     is_port_or_path = re.match(r"[\d.]+:", value) or is_location(value)
     return _is_given(value) and is_password_like(value) and " " not in value and not is_port_or_path
 
 
 class _Shape(NamedTuple):
-    """The first group of `pattern` stays, and the second is masked if it `is_secret`.
+    """A secret pattern. The first group of `pattern` is kept, and the second is masked if `is_secret` accepts it.
 
-    `sign` is a prefilter: a pattern that is quick to compile, and that matches every text with this shape.
+    `sign` is a prefilter that is quick to compile, and matches every text with this shape.
     """
 
     sign: str
@@ -57,7 +57,7 @@ class _Shape(NamedTuple):
 
 _SHAPES = (
     _Shape(
-        "PRIVATE KEY",  # A key that was cut off ends with its last line of Base64.
+        "PRIVATE KEY",  # A truncated key ends at its last line of Base64.
         r"()(-----BEGIN [A-Z ]{0,20}PRIVATE KEY(?: BLOCK)?-----"
         r"(?:(?:\s|\\[nr])*+(?:(?:Proc-Type|DEK-Info|Version|Comment):[^\n\\]*|[A-Za-z0-9+/=]{16,}))++"
         r"(?:[\s\\A-Za-z0-9+/=]{0,80}-----END [A-Z ]{0,20}PRIVATE KEY(?: BLOCK)?-----)?)",
@@ -69,7 +69,7 @@ _SHAPES = (
         lambda token: "xxxxxxxx" not in token.lower(),  # not an example from a manual
     ),
     _Shape("://", r"(://[^\s:/@]{0,100}:)([^\s/]{1,200})(?=@[\w\[$])"),  # postgres://ann:PASSWORD@db
-    # A password may have slashes. What begins with a number and a slash is a port and a path.
+    # Passwords may contain slashes, but a number followed by a slash is a port and path.
     _Shape("://", r"(://[^\s:/@]{0,100}:)(?!(?:\d{1,5}|(?i:port))/)([\w+][^\s@\"',]{5,200}+)(?=@[\w\[])"),
     _Shape("://", r"(://)([\w-]{20,200}+)(?=@\w)", is_random),  # https://TOKEN@github.com
     _Shape("hooks", r"(hooks\.slack\.com/services/|/api/webhooks/\d{10,20}/)([\w/-]{20,})"),  # Slack and Discord
@@ -84,11 +84,11 @@ _SHAPES = (
         "mysql|mariadb",  # mysql -u root -pPASSWORD
         rf"(\b(?:mysql|mariadb)[a-z-]{{0,10}}{_OPTIONS} -p[\"']?)(?![\d.]{{1,20}}:\d)([^\s\"'`]{{4,}})",
     ),
-    # `-p` may be a port, a path or a package. It is a password in a command that logs in, or that names a user, too.
+    # `-p` could be a port, path or package, so only mask it in a command that logs in or names a user.
     _Shape(" -p ", rf"({_LOGIN}(?: [\w.:/-]{{1,100}}+)??{_OPTIONS} -p [\"']?+){_ARGUMENT}", _is_chosen),
     _Shape("machine ", r"((?:\A|\s)machine \S{1,200}+\s{1,20}+login \S{1,200}+\s{1,20}+password )(\S++)"),  # .netrc
     _Shape(
-        "(?i)cookie: ",  # A cookie such as `theme=dark` is no secret. From the first one that is, all are masked.
+        "(?i)cookie: ",  # Cookies such as `theme=dark` are not secrets. Mask everything from the first one that is.
         r"((?i:\bcookie): (?:[\w.-]{1,100}+=[^\s;\"'`]{0,11}+; ?){0,20}+[\w.-]{1,100}+=)"
         r"([^\s;\"'`]{12,}+(?:; ?(?!(?i:path|domain|expires|max-age|samesite)=)[\w.-]{1,100}+=[^\s;\"'`]*+)*+)",
     ),
@@ -96,7 +96,7 @@ _SHAPES = (
 
 
 def mask_shapes(text: str) -> str:
-    """Return a text with `MASK` in place of these shapes."""
+    """Replace all matches of these shapes with `MASK`."""
     for shape in _SHAPES:
         if re.search(shape.sign, text):
             text = re.sub(shape.pattern, partial(_mask_match, shape), text, flags=re.ASCII)

@@ -1,4 +1,4 @@
-"""Judge a value by its characters."""
+"""Classify a value by its characters."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from mnemolog.domain.text.masking.password_names import NAMES
 MASK = "[masked]"
 _SAMPLE_CHARACTERS = 64  # `is_random` judges only the start of a value
 _RANDOM_SHARE = 0.25
-"""The share of unusual character pairs above which a value is random. Names have few; random text has half or more."""
+"""A value is random if more than this share of its character pairs are unusual. Random text has at least half."""
 _CONSONANT = "[b-df-hj-np-tv-xz]"
 _CLUSTERS = (
     "b[bjlrs]|c[chklrst]|d[bdglrs]|f[flrt]|g[ghlnrs]|h[nrt]|k[ns]|l[dflpstv]|m[blmps]|n[cdfgklnpstv]|p[dhlprst]"
     "|r[cdfgklmnprstv]|s[chklmpqstw]|t[chlmprstw]|w[hnrs]|x[cpt]"
 )
 """The pairs of consonants that are common in English words."""
-_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"  # punctuation that names do not have, unlike _ . : / -
-# The first character of a pair that words rarely have: `k7`, `7k`, the `xQ` of `xQ9`, or `zq`.
+_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"  # punctuation that names never contain, unlike _ . : / -
+# Matches the first character of a pair that is rare in words: `k7`, `7k`, the `xQ` in `xQ9`, or `zq`.
 _ODD_PAIR = (
     r"(?=[A-Za-z]\d|\d[A-Za-z]"
-    r"|[a-z][A-Z](?![a-z]{2})|(?<![a-z])[a-z][A-Z]|[A-Z]{2}[a-z]"  # a change of case that begins no word
+    r"|[a-z][A-Z](?![a-z]{2})|(?<![a-z])[a-z][A-Z]|[A-Z]{2}[a-z]"  # a case change that does not start a word
     rf"|(?![a-z][A-Z])(?i:(?!{_CLUSTERS}){_CONSONANT}{{2}}))."
 )
 _HEXADECIMAL = r"(?i:(?:0x)?[0-9a-f]{8}[0-9a-f-]{8,})"  # 16 or more hex digits, perhaps with a UUID's dashes
 
-# A variable or a gap in a template, line by line:
+# Variables and template placeholders, with one line of examples per line of the pattern:
 #   $DB_PASS  $env:KEY  $1  $(cat key)  %TOKEN%  %s
 #   ${DB_PASS}  ${DB_PASS:-x}  #{token}  {{ vault.key }}
 #   Bearer {token}  {config.key}  <your key>  [api key]
@@ -40,7 +40,7 @@ _EXAMPLE_WORD = (
     r"(?i)(?<![^\W_])(?:your\w*|example|sample|dummy|fake|placeholder|change(?:me|it)?|replace|insert|here|todo"
     r"|redacted)(?![^\W_])"
 )
-# A value that only names a secret: `password`, `my-api-key`.
+# A value that is just the name of a secret, such as `password` or `my-api-key`.
 _ITS_OWN_NAME = r"(?i)(?:[a-z]+[ _.-])*(?:(?:api)?key|secret|token|pass(?:word|wd)?|pwd)s?(?:[ _.-][a-z]+)*\.?"
 _TRANSLATED_NAME = rf"(?:[^\W\d_]+ )?(?:{NAMES})"  # the same in other languages: `mein passwort`
 _SWITCH = r"(?i)true|false|yes|no|on|off|null|nil|none|undefined|empty|unset|required|optional|string|(?:en|dis)abled"
@@ -48,7 +48,7 @@ _LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"  #
 
 
 def is_placeholder(value: str) -> bool:
-    """Tell whether a value stands for a secret: as a variable, an omission, or words such as `your-key-here`."""
+    """Return whether a value is a placeholder: a variable, an ellipsis, or words such as `your-key-here`."""
     if value == MASK or re.fullmatch(_REFERENCE, value) or re.search(_OMISSION, value):
         return True
     if (
@@ -61,24 +61,24 @@ def is_placeholder(value: str) -> bool:
 
 
 def is_location(value: str) -> bool:
-    """Tell whether a value is a URL, a route or a path. Base64 may begin with a slash, too."""
+    """Return whether a value is a URL, route or path, rather than Base64 that starts with a slash."""
     return bool(re.match(r"[a-z][\w+:.-]{0,30}://", value) or (re.fullmatch(_LOCATION, value) and not is_random(value)))
 
 
 def is_random(value: str) -> bool:
-    """Tell whether a value is made of random characters rather than of words."""
+    """Return whether a value is made of random characters rather than of words."""
     sample = value[:_SAMPLE_CHARACTERS]
     letters_and_digits = sum(map(str.isalnum, sample))
     return is_hexadecimal(sample) or len(re.findall(_ODD_PAIR, sample)) > letters_and_digits * _RANDOM_SHARE
 
 
 def is_hexadecimal(value: str) -> bool:
-    """Tell whether a value has the form of a digest or a UUID."""
+    """Return whether a value looks like a hash or a UUID."""
     return bool(re.fullmatch(_HEXADECIMAL, value)) and not value.replace("-", "").isdigit()
 
 
 def is_password_like(value: str) -> bool:
-    """Tell whether letters are mixed with digits or signs, other than in a name such as `sessions-v2`."""
+    """Return whether a value mixes letters with digits or symbols, and is not a slug such as `sessions-v2`."""
     is_slug = re.fullmatch(r"[a-z\d]+(?:[_.:/-][a-z\d]+)+|[A-Z\d]+(?:[_-][A-Z\d]+)+", value)
     has_letter = any(map(str.isalpha, value))
     return is_random(value) or bool(not is_slug and has_letter and re.search(rf"\d|{_SIGN}", value))
