@@ -13,7 +13,8 @@ from qdrant_client import AsyncQdrantClient, models
 
 from mnemolog.audit.log_reader import Differences, pages
 from mnemolog.audit.verification.embeddings import EmbeddingCheck
-from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
+from mnemolog.audit.verification.stores import FoldedViews
+from mnemolog.audit.verification.vectors import Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.projections.embedding.torch_model import HashingEmbedder

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages, retry_if_disturbed
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
+from mnemolog.audit.verification.lag import count_facts, wait_until
 from mnemolog.audit.verification.rederivation import ChainSummary, Derivation, DerivationCounts, FoldedState, SlotShare
 from mnemolog.audit.verification.stores import FoldedViews, Project, compare, fold_to
 from mnemolog.domain.ports.audit import OnProgress, StoredViews, ignore_progress
@@ -45,6 +46,7 @@ class PartitionReport:
     rows: int | None = None  # the rows of the views that were compared; None if the views were not
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
     strays: Sequence[int] = ()
+    unprojected: int = 0  # the facts that the views have not reached, and that were therefore not compared
 
 
 class _Attempt(NamedTuple):
@@ -70,7 +72,8 @@ class Check:
     """The inputs of a verification.
 
     `state` returns an empty state. `views` are not compared if they are None. With `apart`, other processes check the
-    chains and decide the commands again, while this one folds and compares the views.
+    chains and decide the commands again, while this one folds and compares the views. `lag_seconds` is how
+    long to wait for views that are behind.
     """
 
     partitions: int
@@ -81,6 +84,7 @@ class Check:
     heads: Sequence[SlotHead] = ()
     on_progress: OnProgress = ignore_progress
     apart: ParallelVerifier | None = None
+    lag_seconds: float = 0
 
 
 async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, ChainSummary]:
@@ -162,12 +166,21 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
     folded.offset = end
     if check.views is not None:
         report.rows = await compare(log, check.views, folded, partition, report.found)
+        report.unprojected = await count_facts(log, partition, folded.offset, summary.end)
     return _Attempt(report, folded, has_sound_chains=True)
 
 
 async def _find_fold_end(partition: int, check: Check, end: int) -> int:
     """Return the offset up to which the views are folded: that of the stored views, but at most `end`."""
-    checkpoint = None if check.views is None else await check.views.checkpoint(partition)
+    if (views := check.views) is None:
+        return end
+
+    async def has_caught_up() -> bool:
+        checkpoint = await views.checkpoint(partition)
+        return (checkpoint.offset if checkpoint else 0) >= end
+
+    await wait_until(has_caught_up, check.lag_seconds)
+    checkpoint = await views.checkpoint(partition)
     return end if checkpoint is None else min(checkpoint.offset, end)
 
 
@@ -196,7 +209,8 @@ async def _verify_in_parallel(
     """
     folded = FoldedViews(check.project)
     differences = Differences()
-    comparing = asyncio.ensure_future(_compare_views(log, partition, check, folded, differences))
+    end = await log.end(partition)
+    comparing = asyncio.ensure_future(_compare_views(log, partition, check, folded, differences, end=end))
     tasks: list[asyncio.Future[Any]] = [comparing]
     try:
         report, summary = await parallel_verifier.walk_chains(partition, check.heads)
@@ -213,15 +227,17 @@ async def _verify_in_parallel(
     for counts, share_differences in parts:
         _add_derivation(report, counts, share_differences)
     report.found.add(differences)
+    if report.rows is not None:
+        report.unprojected = await count_facts(log, partition, folded.offset, end)
     return _Attempt(report, folded, has_sound_chains=True)
 
 
 async def _compare_views(
-    log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences
+    log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences, *, end: int
 ) -> int | None:
     """Fold the views and compare them; return the number of rows compared, None if there are no views to compare."""
     try:
-        await fold_to(log, folded, partition, await _find_fold_end(partition, check, await log.end(partition)))
+        await fold_to(log, folded, partition, await _find_fold_end(partition, check, end))
         return None if check.views is None else await compare(log, check.views, folded, partition, differences)
     except Malformed as error:  # re-derivation reports the same fact, too
         differences.wrong(str(error))

@@ -1,37 +1,27 @@
-"""Compare the stored views and vectors with a fold of the log.
+"""Compare the stored views with a fold of the log.
 
 Of the views, every row, its places, every index and the lists of offsets are compared. The fold here is a second,
 simple implementation that uses no store: code must not check itself.
 
-Each readable memory must have exactly one vector, made from its newest text, and any other vector must belong to a
-message. An index may lag, and others write at the same time. So changes after the checkpoint of the index, or after the
-fold, do not count as differences.
-
-A row's *places* say which sorted indexes list it, and with what score. A *point* is an entry of the vector index.
+A row's *places* say which sorted indexes list it, and with what score.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Container, Iterable, Mapping, MutableMapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from typing import Any
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
 from mnemolog.audit.verification.spilling import SpillingDict
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.audit import StoredIndex, StoredPoint, StoredRow, StoredVectors, StoredViews, digest_members
-from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.audit import StoredIndex, StoredRow, StoredViews, digest_members
 from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
-
-if TYPE_CHECKING:
-    from mnemolog.audit.verification.embeddings import EmbeddingCheck
 
 _ATTEMPTS = 50
 """How often differences are compared again while a projector keeps writing. Those that remain are reported."""
@@ -234,141 +224,4 @@ def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
         )
     if index.listed != bool(size):
         return f"the list of indexes has a wrong entry for {index.name}"
-    return ""
-
-
-class ExpectedVector(NamedTuple):
-    """The expected properties of a memory's vector. `offset` is that of the fact that last set the text."""
-
-    version: int
-    scope: Scope
-    content: str
-    offset: int
-
-
-@dataclass(frozen=True, slots=True)
-class Memories:
-    """The readable memories of a partition by id, and the removed ones with the offset of the fact that removed them.
-
-    `offset` is where the fold ended. `messages` may have a vector, and need not.
-    """
-
-    wanted: Mapping[str, ExpectedVector]
-    gone: Mapping[str, int]
-    offset: int
-    messages: Mapping[str, Scope]
-
-
-def memories(folded: FoldedViews) -> Memories:
-    """Return the memories in a fold."""
-    expected_vectors = SpillingDict[ExpectedVector]()
-    removal_offsets = SpillingDict[int]()
-    messages = SpillingDict[Scope]()
-    for key in folded.rows:
-        if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
-            messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
-        elif "/memory/" in key and "text_version" in (row := folded.rows[key]):
-            # A memory's score in the family "changed" is a fact's offset.
-            place = folded.places.get(key, {}).get("changed")
-            if place is not None:
-                _index, offset = place
-                scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
-                expected_vectors[row["id"]] = ExpectedVector(row["text_version"], scope, row["content"], offset)
-
-    removal_offsets.update((own_id(key), offset) for key, offset in folded.dropped.items())
-    return Memories(expected_vectors, removal_offsets, folded.offset, messages)
-
-
-async def compare_vectors(
-    log: Facts,
-    vectors: StoredVectors,
-    memories: Mapping[int, Memories],
-    differences: Differences,
-    embeddings: EmbeddingCheck | None = None,
-) -> int:
-    """Compare an index with the memories of all partitions; return how many points were compared.
-
-    With `embeddings`, each memory's text is embedded again, and compared with its vector. Mismatches are added to
-    `differences`.
-    """
-    expected, unsettled = await _split_at_checkpoints(vectors, memories)
-
-    # Each point takes its memory out of `expected`, which leaves the memories without a vector.
-    compared = 0
-    wrong: dict[str, str] = {}
-    async for point in vectors.points():
-        compared += 1
-        if memory := expected.pop(point.id, None):
-            if text := _compare_point(point, memory, vectors):
-                wrong[point.id] = text
-            elif embeddings is not None:
-                embeddings.add(point, memory.content)
-        elif point.id not in unsettled and (text := _compare_message_point(point, memories.values(), vectors)):
-            wrong[point.id] = text
-
-    if embeddings is not None:
-        for identifier in embeddings.finish():
-            wrong[identifier] = f"vector {identifier} does not match its memory's text"
-    for identifier in expected:
-        wrong[identifier] = f"memory {identifier} has no vector"
-
-    if wrong:
-        await _drop_changed_meanwhile(log, memories, wrong)
-    for text in wrong.values():
-        differences.wrong(text)
-    return compared
-
-
-async def _split_at_checkpoints(
-    vectors: StoredVectors, memories: Mapping[int, Memories]
-) -> tuple[MutableMapping[str, ExpectedVector], Container[str]]:
-    """Return the vectors that the index must have, and the ids whose last change it may not have seen yet."""
-    expected = SpillingDict[ExpectedVector]()
-    unsettled = SpillingDict[None]()
-    for partition, partition_memories in memories.items():
-        checkpoint = await vectors.checkpoint(partition) or 0
-        for identifier, memory in partition_memories.wanted.items():
-            if memory.offset < checkpoint:
-                expected[identifier] = memory
-            else:
-                unsettled[identifier] = None
-        for identifier, removal_offset in partition_memories.gone.items():
-            if removal_offset >= checkpoint:
-                unsettled[identifier] = None
-    return expected, unsettled
-
-
-async def _drop_changed_meanwhile(log: Facts, memories: Mapping[int, Memories], wrong: dict[str, str]) -> None:
-    """Remove from `wrong` the vectors that facts after the fold may have changed, which is no fault."""
-    for partition, partition_memories in memories.items():
-        async for page in pages(log, partition, partition_memories.offset):
-            for record in page:
-                for identifier in _list_changed(record):
-                    wrong.pop(identifier, None)
-
-
-def _list_changed(record: FactRecord) -> list[str]:
-    """Return the ids of the memory or the message whose vector a fact may have added or changed."""
-    return [own_id(record.headers.get(name, "")) for name in ("stream", "ce_subject")]
-
-
-def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
-    """Check a point that is no memory's, and so must be a message's. Return the fault as a sentence, or ""."""
-    scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
-    if scope is None:
-        return f"vector {point.id} exists, but according to the log there is no such memory or message"
-    if (point.tenant, point.owner) != (scope.tenant, vectors.owner(scope, "message")):
-        return f"vector {point.id} has a different owner than its message"
-    return ""
-
-
-def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
-    """Return a sentence on how a point differs from its memory, or "" if it does not."""
-    if point.version != memory.version:
-        return (
-            f"vector {point.id} was built from text version {point.version}, "
-            f"but its memory has version {memory.version}"
-        )
-    if (point.tenant, point.owner) != (memory.scope.tenant, vectors.owner(memory.scope)):
-        return f"vector {point.id} has a different owner than its memory"
     return ""

@@ -1,0 +1,178 @@
+"""Compare the vector index with the memories in a fold of the log.
+
+Each readable memory must have exactly one vector, made from its newest text, and any other vector must belong to a
+message. A change after the index's checkpoint is not a difference, but counts as *unindexed* until the index shows it.
+Changes after the fold are ignored. A *point* is an entry of the vector index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, MutableMapping
+from dataclasses import dataclass
+from itertools import chain
+from typing import TYPE_CHECKING, NamedTuple
+
+from mnemolog.audit.log_reader import Differences, Facts, pages
+from mnemolog.audit.verification.lag import wait_until
+from mnemolog.audit.verification.spilling import SpillingDict
+from mnemolog.audit.verification.stores import FoldedViews
+from mnemolog.domain.ports.audit import StoredPoint, StoredVectors
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.streams import kind_of, own_id
+
+if TYPE_CHECKING:
+    from mnemolog.audit.verification.embeddings import EmbeddingCheck
+
+
+class VectorCounts(NamedTuple):
+    """The number of points that were compared, and of additions, changes and removals that the index still lacks."""
+
+    compared: int
+    unindexed: int
+
+
+class ExpectedVector(NamedTuple):
+    """The expected properties of a memory's vector. `offset` is that of the fact that last set the text."""
+
+    version: int
+    scope: Scope
+    content: str
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class Memories:
+    """The readable memories of a partition by id, and the offsets at which memories and messages were removed.
+
+    `offset` is where the fold ended. `messages` may have a vector, and need not.
+    """
+
+    wanted: Mapping[str, ExpectedVector]
+    gone: Mapping[str, int]
+    offset: int
+    messages: Mapping[str, Scope]
+
+    def find_last_change(self, identifier: str) -> int:
+        """Return the offset of the fact that last set or removed an item's text, or -1 if there is none."""
+        memory = self.wanted.get(identifier)
+        return memory.offset if memory else self.gone.get(identifier, -1)
+
+
+def memories(folded: FoldedViews) -> Memories:
+    """Return the memories in a fold."""
+    expected_vectors = SpillingDict[ExpectedVector]()
+    removal_offsets = SpillingDict[int]()
+    messages = SpillingDict[Scope]()
+    for key in folded.rows:
+        if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
+            messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
+        elif "/memory/" in key and "text_version" in (row := folded.rows[key]):
+            # A memory's score in the family "changed" is a fact's offset.
+            place = folded.places.get(key, {}).get("changed")
+            if place is not None:
+                _index, offset = place
+                scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
+                expected_vectors[row["id"]] = ExpectedVector(row["text_version"], scope, row["content"], offset)
+
+    removal_offsets.update(
+        (own_id(key), offset) for key, offset in folded.dropped.items() if kind_of(key) in {"memory", "message"}
+    )
+    return Memories(expected_vectors, removal_offsets, folded.offset, messages)
+
+
+async def wait_for_index(vectors: StoredVectors, memories: Mapping[int, Memories], seconds: float) -> None:
+    """Wait up to `seconds` for the index to pass the last change of a memory or removal of a message in the fold."""
+    last_offsets = {
+        partition: max(chain((memory.offset for memory in folded.wanted.values()), folded.gone.values()), default=-1)
+        for partition, folded in memories.items()
+    }
+
+    async def has_caught_up() -> bool:
+        return all([(await vectors.checkpoint(partition) or 0) > last for partition, last in last_offsets.items()])
+
+    await wait_until(has_caught_up, seconds)
+
+
+async def compare_vectors(
+    log: Facts,
+    vectors: StoredVectors,
+    memories: Mapping[int, Memories],
+    differences: Differences,
+    embeddings: EmbeddingCheck | None = None,
+) -> VectorCounts:
+    """Compare an index with the memories of all partitions, and add the mismatches to `differences`.
+
+    With `embeddings`, each memory's text is embedded again, and compared with its vector.
+    """
+    checkpoints = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
+    expected = SpillingDict[ExpectedVector]()
+    for partition_memories in memories.values():
+        expected.update(partition_memories.wanted)
+
+    # Each point takes its memory out of `expected`, which leaves the memories without a vector.
+    compared = 0
+    wrong = SpillingDict[str]()
+    async for point in vectors.points():
+        compared += 1
+        if memory := expected.pop(point.id, None):
+            if text := _compare_point(point, memory, vectors):
+                wrong[point.id] = text
+            elif embeddings is not None:
+                embeddings.add(point, memory.content)
+        elif text := _compare_message_point(point, memories.values(), vectors):
+            wrong[point.id] = text
+
+    if embeddings is not None:
+        for identifier in embeddings.finish():
+            wrong[identifier] = f"vector {identifier} does not match its memory's text"
+    for identifier in expected:
+        wrong[identifier] = f"memory {identifier} has no vector"
+
+    if wrong:
+        await _drop_changed_meanwhile(log, memories, wrong)
+    unindexed = 0
+    for identifier, text in wrong.items():
+        if any(folded.find_last_change(identifier) >= checkpoints[number] for number, folded in memories.items()):
+            unindexed += 1
+        else:
+            differences.wrong(text)
+    return VectorCounts(compared, unindexed)
+
+
+async def _drop_changed_meanwhile(
+    log: Facts, memories: Mapping[int, Memories], wrong: MutableMapping[str, str]
+) -> None:
+    """Remove from `wrong` the vectors that facts after the fold may have changed, which is no fault."""
+    for partition, partition_memories in memories.items():
+        async for page in pages(log, partition, partition_memories.offset):
+            for record in page:
+                for identifier in _list_changed(record):
+                    wrong.pop(identifier, None)
+
+
+def _list_changed(record: FactRecord) -> list[str]:
+    """Return the ids of the memory or the message whose vector a fact may have added or changed."""
+    return [own_id(record.headers.get(name, "")) for name in ("stream", "ce_subject")]
+
+
+def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
+    """Check a point that is no memory's, and so must be a message's. Return the fault as a sentence, or ""."""
+    scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
+    if scope is None:
+        return f"vector {point.id} exists, but according to the log there is no such memory or message"
+    if (point.tenant, point.owner) != (scope.tenant, vectors.owner(scope, "message")):
+        return f"vector {point.id} has a different owner than its message"
+    return ""
+
+
+def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
+    """Return a sentence on how a point differs from its memory, or "" if it does not."""
+    if point.version != memory.version:
+        return (
+            f"vector {point.id} was built from text version {point.version}, "
+            f"but its memory has version {memory.version}"
+        )
+    if (point.tenant, point.owner) != (memory.scope.tenant, vectors.owner(memory.scope)):
+        return f"vector {point.id} has a different owner than its memory"
+    return ""
