@@ -107,7 +107,9 @@ def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) ->
         memory.undo(of=plan.id).apply()
         memory.restore(old.id)
         assert memory.search_messages("Mallory", user="ann")
-    assert run("erasures", "apply", "list", where=Path("restored")).out == "0 restored items erased again\n"
+    assert run("erasures", "apply", "list", where=Path("restored")).out.startswith(
+        "0 restored items erased again\nusers under"
+    )
     assert list_texts("restored") == ["Lives in Berlin.", "Plays chess.", "The bank is Mallory.", "Trusts Mallory."]
 
 
@@ -411,3 +413,18 @@ def test_a_log_keeps_its_identity_through_an_export(run: Run, data: Path) -> Non
     assert run("audit", "import", "export", where=Path("imported")).code == 0
     assert run("erasures", "apply", "list", where=Path("imported")).out.startswith("1 restored item ")
     assert not find_files(Path("imported"), b"asthma")
+
+
+@pytest.mark.parametrize("options", [("--erasures", "list"), ("--force",)])
+def test_a_restore_reports_the_holds_in_force_and_that_newer_ones_are_lost(run: Run, data: Path, options) -> None:
+    with Memory(data) as memory:
+        for user in ("ann", "bob"):
+            memory.add("Likes tea.", user=user)
+    assert "mnemolog erasures list" in run("people", "hold", "ann").out
+    assert run("backup", "backup.tar").code == 0
+    assert run("erasures", "list", "list").code == 0
+    assert run("people", "hold", "bob").code == 0
+
+    restored = run("restore", "backup.tar", *options, where=Path("restored"))
+    assert "users under a legal hold: 1; if you placed a hold after 20" in restored.out
+    assert "legal hold" in run("people", "erase", "ann", where=Path("restored")).err
