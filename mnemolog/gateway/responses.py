@@ -80,6 +80,8 @@ def speaks_native(path: str) -> bool:
 def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
+    if problem.reason is Reason.TOO_LARGE and path.startswith("/audit/"):  # Its status is that of any invalid request.
+        extra = {"reason": problem.reason.value}
     if isinstance(problem, Problem):
         headers = {**headers, **problem.headers}
         extra = {**problem.extra, **extra}

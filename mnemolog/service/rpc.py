@@ -13,8 +13,9 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, ServiceError
-from mnemolog.service.models import dump_result, parse_json_object
+from mnemolog.service.models import parse_json_object
 from mnemolog.service.services import Services
+from mnemolog.service.streamed import encode_result
 
 logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
 _AWAY = "a store or worker is unreachable, rebuilding or lagging; try again shortly"
@@ -41,7 +42,7 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
             fields = parse_json_object(arguments, operation)
             if USER_ARGUMENT in fields:
                 ctx.narrow(fields.pop(USER_ARGUMENT))
-            return RpcReply(200, dump_result(await services.call(ctx, operation, fields)))
+            return RpcReply(200, await encode_result(await services.start(ctx, operation, fields)))
         except Exception as cause:  # noqa: BLE001 -- the caller gets an answer in any case
             error = explain_error(cause, operation, ctx.command_id)
     problem = error.to_problem()

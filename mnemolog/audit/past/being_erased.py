@@ -30,6 +30,7 @@ from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream, te
 from mnemolog.domain.values.times import from_text
 
 _OWNER_FIELDS = {"agent", "invoker"}
+_PARENT_FIELDS = {*_OWNER_FIELDS, "ordinal", "space"}
 _GROUP_KIND = "group"
 _NAMING_TYPES = {OwnerErased.TYPE, PersonErasing.TYPE}
 """Facts that name the person or owner being erased. They are hidden, too."""
@@ -51,6 +52,9 @@ class HidingReader:
         """Wrap a log. Nothing is known until records are read through this object."""
         self._log = log
         self._next_offsets: dict[int, int] = {}  # by partition, how far this reader has come
+        self.first_ends: dict[int, int] = {}
+        """By partition, where the log ended when the reading began. A second reading looks for erasures from there."""
+        self._parent_fields: dict[str, Mapping[str, Any]] = {}  # by stream, see `remember_parent`
         # By stream and subject, who hid it. The stream's own id as the subject hides the whole stream.
         self._entries: dict[tuple[str, str], Attribution] = {}
         # By tenant, agent and user: the ordinal below which their data is hidden, and who hid it.
@@ -68,7 +72,9 @@ class HidingReader:
 
     async def end(self, partition: int) -> int:
         """Return the offset after the last fact record."""
-        return await self._log.end(partition)
+        end = await self._log.end(partition)
+        self.first_ends.setdefault(partition, end)
+        return end
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
         """Return commands from the wrapped log, without inspecting them."""
@@ -94,8 +100,12 @@ class HidingReader:
     def among(self, facts: Sequence[Fact]) -> Mapping[str, Attribution]:
         """Return, by fact key, who hid each of these facts that is hidden.
 
-        The first fact of a stream names its owner, so it must be among `facts` if it still exists.
+        The first fact of a stream names its owner. If that fact still exists, it must be among `facts`, or have been
+        passed to `remember_parent`.
         """
+        if not self.any:
+            return {}
+
         stream_fields: dict[str, Mapping[str, Any]] = {}
         for fact in facts:
             if isinstance(fact.payload, MemoryAdded | SessionCreated):
@@ -105,10 +115,16 @@ class HidingReader:
         for fact in facts:
             if isinstance(fact.payload, Erased):
                 continue
-            fields = stream_fields.get(fact.stream) or _extract_fields(fact)
+            fields = stream_fields.get(fact.stream) or self._parent_fields.get(fact.stream) or _extract_fields(fact)
             if attribution := self.hides(fact.stream, fact.subject, fields):
                 hidden_facts[fact_key(fact.stream, fact.version)] = attribution
         return hidden_facts
+
+    def remember_parent(self, record: FactRecord) -> None:
+        """If a fact creates a memory or a session, remember its owner or space for later calls of `among`."""
+        if record.headers["ce_type"] in {MemoryAdded.TYPE, SessionCreated.TYPE}:
+            fields = _extract_fields(decode_fact(record, linked=False))
+            self._parent_fields[record.headers["stream"]] = {name: fields[name] for name in _PARENT_FIELDS & {*fields}}
 
     def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
         """Return who hid an entry of a stream, or None if it is not hidden.

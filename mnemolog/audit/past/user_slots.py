@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from mnemolog.audit.log_reader import Facts, FilteredReader
-from mnemolog.audit.past.state_at import Moment, PastState
+from mnemolog.audit.past.state_at import PastState, ReplayPlan
 from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
-from mnemolog.audit.verification.stores import Project
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
@@ -26,6 +25,8 @@ _UNCOMPACTED_FACTOR = 4
 """How far to read past the limits. Until Kafka compacts an erased fact, only a later record shows that it is erased."""
 _ADVICE = "the limit of one call; use `mnemolog audit replay --user USER --json` instead"
 _CACHE_BYTES = 4 << 20
+_HEADER_BYTES = 2_000
+"""The approximate memory that the parsed headers of a record take."""
 
 
 class ReplayTooLarge(MnemologError):
@@ -68,22 +69,29 @@ class _ReplaySize:
 
 
 async def replay_slots(
-    log: Facts, partitions: int, slots: Collection[int], user: UserFacts, moment: Moment, project: Project
+    log: Facts, slots: Collection[int], user: UserFacts, plan: ReplayPlan, *, is_limited: bool = True
 ) -> PastState:
-    """Return the part of a user's past state that lies in these slots. Raises InvalidQuestion, ReplayTooLarge."""
+    """Return the part of a user's past state that lies in these slots.
+
+    Raises InvalidQuestion, and ReplayTooLarge if `is_limited` is set.
+    """
 
     def is_in_slots(record: FactRecord) -> bool:
         return "slot" not in record.headers or int(record.headers["slot"]) in slots
 
     # Beyond the views' checkpoint, the log also returns the newest facts of other slots, without their older ones.
     log = FilteredReader(_CachingReader(log), is_in_slots)
-    own_partitions = sorted({partition_of(slot, partitions) for slot in slots})
+    own_partitions = sorted({partition_of(slot, plan.partitions) for slot in slots})
 
-    size = _ReplaySize()
-    await user.find_streams(log, own_partitions, on_own_fact=size.add)
-    size.check()
+    await (_find_within_limits(log, own_partitions, user) if is_limited else user.find_streams(log, own_partitions))
     await user.find_parents_and_orphans(log, own_partitions)
-    return await replay_user(log, partitions, user, moment, project)
+    return await replay_user(log, user, plan)
+
+
+async def _find_within_limits(log: Facts, partitions: Sequence[int], user: UserFacts) -> None:
+    size = _ReplaySize()
+    await user.find_streams(log, partitions, on_own_fact=size.add)
+    size.check()
 
 
 class _CachingReader:
@@ -95,7 +103,7 @@ class _CachingReader:
     def __init__(self, log: Facts) -> None:
         self._log = log
         self._pages: dict[tuple[int, int, int], Sequence[FactRecord]] = {}
-        self._cached_bytes = 0
+        self._read_bytes = 0
         self.end = log.end
         self.commands = log.commands
         self.bounds = log.bounds
@@ -105,7 +113,7 @@ class _CachingReader:
             return page
 
         page = await self._log.facts(partition, start, limit)
-        if self._cached_bytes < _CACHE_BYTES:
+        self._read_bytes += sum(_HEADER_BYTES + len(record.value or b"") for record in page)
+        if self._read_bytes <= _CACHE_BYTES:
             self._pages[partition, start, limit] = page
-            self._cached_bytes += sum(len(record.value or b"") for record in page)
         return page

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from mnemolog.audit.past.state_at import PastRow
+from mnemolog.audit.past.rows import PastRow
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.storage import Embedder, QueryText, embedded_part
 

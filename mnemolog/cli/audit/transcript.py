@@ -10,8 +10,11 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from mnemolog.audit.past.rows import PastRow
 from mnemolog.audit.past.state_at import identify_lost
-from mnemolog.cli.terminal.tables import strip_controls, table
+from mnemolog.audit.past.state_reading import StateReading
+from mnemolog.cli.terminal.growing_table import GrowingTable
+from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.domain.chat.bookkeeping import is_note
 from mnemolog.domain.chat.renaming import is_renaming
 from mnemolog.domain.chat.speech import NO_WORDS
@@ -21,7 +24,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import from_text, to_text
 
 _COLUMNS = ("Time (UTC)", "Where", "Speaker", "Text")
-_SPACE = re.compile(r"\s")  # such as a tab or a no-break space, which a table would show as a control character
+_SPACE = re.compile(r"[^\S ]")  # such as a tab or a no-break space, which a table would show as a control character
 
 
 class _Line(NamedTuple):
@@ -31,26 +34,33 @@ class _Line(NamedTuple):
     text: str = ""
 
 
-def print_transcript(rows: Sequence[Json], erased: Sequence[Json], as_of: int) -> None:
+async def print_transcript(reading: StateReading, rows: Sequence[PastRow], as_of: int) -> None:
     """Print the memories, messages and events among the rows, and then the erased items. `as_of` is in µs."""
-    session_names = {row["id"]: row["deduplication_key"] for row in rows if row.get("named")}
-    if lines := list(_list_lines(rows, session_names, as_of)):
-        table(_COLUMNS, lines)
-    else:
+    session_names = {row.fields["id"]: row.fields["deduplication_key"] for row in rows if row.fields.get("named")}
+    entries = sorted((row for row in rows if row.kind in {"memory", "message", "event"}), key=_get_sort_time)
+    has_several_agents = len({row.fields["agent"] for row in entries if row.kind != "event"}) > 1
+
+    table = GrowingTable(_COLUMNS)
+    async for batch in reading.read(entries):
+        table.print(list(_list_lines(batch, session_names, as_of, has_several_agents=has_several_agents)))
+    if table.is_empty:
         sys.stdout.write("No memories, messages or events are left from that time.\n")
 
-    if erasures := dict.fromkeys(_describe_erased(lost, session_names) for lost in erased):
+    if erasures := dict.fromkeys(_describe_erased(lost.to_json(), session_names) for lost in reading.state.lost):
         sys.stdout.write("\nErased since:\n")
         sys.stdout.writelines(f"  {strip_controls(erasure)}\n" for erasure in erasures)
     sys.stdout.write("\nAdd --json for ids, metadata, spaces and tokens. An earlier --as-of lists earlier erasures.\n")
 
 
-def _list_lines(rows: Sequence[Json], session_names: Mapping[str, str], as_of: int) -> Iterator[_Line]:
-    """Yield the lines of all entries, oldest first."""
-    has_several_agents = len({row["agent"] for row in rows if row["kind"] in {"memory", "message"}}) > 1
+def _get_sort_time(row: PastRow) -> int:
+    return row.created if row.own_time is None else row.own_time
 
-    entries = [row for row in rows if row["kind"] in {"memory", "message", "event"}]
-    for row in sorted(entries, key=_find_own_time):
+
+def _list_lines(
+    rows: Sequence[PastRow], session_names: Mapping[str, str], as_of: int, *, has_several_agents: bool
+) -> Iterator[_Line]:
+    """Yield the lines of these entries."""
+    for row in map(PastRow.to_json, rows):
         if row["kind"] == "memory":
             yield from _lay_out(row, _name_memory(row, as_of), [(row["agent"], row["content"])])
         elif row["kind"] == "message" and not is_note(row):

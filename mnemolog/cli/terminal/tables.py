@@ -46,4 +46,6 @@ def escape_controls(line: str) -> str:
 
 def strip_controls(text: str) -> str:
     """Return a text without control characters, which a terminal would obey. The text may come from anybody."""
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() or c in _JOINERS else "\N{REPLACEMENT CHARACTER}" for c in text)

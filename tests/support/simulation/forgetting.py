@@ -16,6 +16,7 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.people.models import PersonRef
 from tests.support import sample_commands
 from tests.support.erasure.services import make_context, make_services
+from tests.support.exports import read_export
 from tests.support.simulation.faults import Crash
 from tests.support.simulation.world import World
 
@@ -110,7 +111,7 @@ class ForgettingWorld(World):
             assert result.done
             assert self.answers.setdefault(call, result.id) == result.id
         self.must_go |= before
-        assert not before & find_texts(await self.services.ports.people.views.copy("acme", user))
+        assert not before & find_texts(await read_export(self.store, user, self.partitions))
 
     async def judge_cutoffs(self):
         stored = set()

@@ -15,6 +15,7 @@ from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.values.schema import Json
 from mnemolog.projections.people import StorePeople
 from mnemolog.workers.retention.eraser import proposals
+from tests.support.exports import read_export
 from tests.support.partitioned_queries import Deployment
 from tests.support.sample_commands import create_session, create_space, execute
 
@@ -59,7 +60,7 @@ def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
         at = "2024-05-01T08:00:00.000000Z"
         await deployment.say(AddMemory(target=ann, parts=(NewMemory(content="likes tea", created=at),)))
         await deployment.say(HoldPerson(target=PersonIn(user="ann", slot=0), parts=(HoldOf(reason="case 17"),)))
-        return await StorePeople(deployment.store).copy("acme", "ann")
+        return await read_export(deployment.store, "ann")
 
     copy = asyncio.run(main())
     (memory,) = copy["memories"]
@@ -70,7 +71,7 @@ def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
 
 def test_a_copy_shows_all_due_extractions_that_share_a_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timers of many sessions can fire at once, and their index entries then fill more than a page."""
-    monkeypatch.setattr("mnemolog.projections.people._PAGE_ROWS", 1)
+    monkeypatch.setattr("mnemolog.projections.person_export._MAX_PAGE_ROWS", 1)
     strategies = [{"type": "extract_memories", "trigger": {"ttl": 1}, "opts": {"softDelete": False}}]
 
     async def main() -> Json:
@@ -82,6 +83,6 @@ def test_a_copy_shows_all_due_extractions_that_share_a_timestamp(monkeypatch: py
         for session in set(deployment.ids["session"]):
             deployment.log._partitions[0].last_time = 0  # Kafka gives all commands of a batch one timestamp.
             await deployment.say(execute(session, "extract_memories", deployment.now))
-        return await StorePeople(deployment.store).copy("acme", "ann")
+        return await read_export(deployment.store, "ann")
 
     assert [session["extraction"] for session in asyncio.run(main())["sessions"]] == ["due"] * 5

@@ -7,10 +7,10 @@ import pytest
 
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.projections.people import StorePeople
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.retired import SelectedMemories
 from tests.support import sample_commands
+from tests.support.exports import read_export
 from tests.support.given import NOON
 from tests.support.pipeline import Pipeline
 
@@ -35,8 +35,7 @@ def test_a_late_worker_changes_nothing():
             selected = SelectedMemories(line.store, 4, "acme", wanted, line.now)
             assert [row["id"] for skip in range(0, 32, 4) for row in await selected.page(skip, 4, None)] == expected
             assert await selected.count() == len(expected)
-        people = StorePeople(line.store, 4)
-        exported = [row for user in "ab" for row in (await people.copy("acme", user))["memories"]]
+        exported = [row for user in "ab" for row in (await read_export(line.store, user, 4))["memories"]]
         assert len(exported) == await due.count_older("acme", "memories", line.now) == len(made)
         return [timer for one in range(4) for timer in await due.timers(one, "expiry", line.now, 0, 99)]
 

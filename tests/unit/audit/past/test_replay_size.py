@@ -23,7 +23,7 @@ def test_erasures_have_only_their_own_limit(monkeypatch):
     pipeline.say(*(expire("session", session, pipeline.now, sequence=sequence) for sequence in range(10)))
 
     def replay():
-        return asyncio.run(audits_of(pipeline).replay("acme", "u1", Moment(), ()))
+        return asyncio.run(audits_of(pipeline).replay("acme", "u1", Moment(), ())).state
 
     monkeypatch.setattr(user_slots, "MAX_FACTS", 4)  # the space, the session and two events
     assert [row.fields["sequence"] for row in replay().rows if row.kind == "event"] == [10, 11]

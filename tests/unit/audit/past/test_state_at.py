@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mnemolog.audit.log_reader import AuditSubject
-from mnemolog.audit.past.state_at import Moment, PastState, replay_state
+from mnemolog.audit.past.state_at import Moment, PastState, ReplayPlan, replay_state
 from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.times import to_text
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.unit
 
 def then(line: Pipeline, about: AuditSubject, moment: Moment) -> PastState:
     """Replay what a pipeline's log says."""
-    return asyncio.run(replay_state(line.log, line.partitions, about, moment, project))
+    return asyncio.run(replay_state(line.log, about, ReplayPlan(line.partitions, moment, project)))
 
 
 def contents(found: PastState) -> list[Any]:
@@ -63,7 +63,9 @@ async def _at_every_moment(seed: int) -> None:
         found: dict[str, Any] = {}
         being_erased = set()
         for tenant in tenants:
-            state = await replay_state(told.log, 1, AuditSubject(tenant=tenant), Moment(position=position), project)
+            state = await replay_state(
+                told.log, AuditSubject(tenant=tenant), ReplayPlan(1, Moment(position=position), project)
+            )
             found |= {row.key: row for row in state.rows}
             being_erased |= {lost.stream for lost in state.lost if not lost.versions}
         assert found.keys() <= rows.keys()
@@ -158,7 +160,7 @@ def test_a_position_is_that_of_one_partition() -> None:
     """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
     with pytest.raises(InvalidQuestion, match="specify a time"):
-        asyncio.run(replay_state(told.log, 2, AuditSubject(tenant="acme"), Moment.parse("0:1"), project))
+        asyncio.run(replay_state(told.log, AuditSubject(tenant="acme"), ReplayPlan(2, Moment.parse("0:1"), project)))
 
 
 def test_an_erased_event_near_the_position_is_marked_as_uncertain() -> None:

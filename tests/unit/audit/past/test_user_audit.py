@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from mnemolog.audit import verifier
-from mnemolog.audit.past.state_at import Moment
+from mnemolog.audit.past.state_at import Moment, ReplayPlan
 from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
 from mnemolog.audit.transfer.export import ExportManifest
@@ -19,13 +19,14 @@ from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.times import to_text
-from mnemolog.projections.people import StorePeople
 from mnemolog.projections.person_records import RecordFinder
 from mnemolog.projections.projector import project
-from mnemolog.service.audit.replay import Replay, find_user_slots
+from mnemolog.service.audit.replay import Replay, encode_replay, find_user_slots
+from mnemolog.service.streamed import Streamed
 from mnemolog.workers.retention import eraser
 from tests.support import sample_commands as commands
 from tests.support.audit.routes import audits_of, got, served
+from tests.support.exports import read_export
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import add_memory, add_message, append_events, create_session, create_space, event
 
@@ -71,8 +72,8 @@ def replay_by_views(line, user="ann", as_of=LATER):
     """Return what `Memory.replay` would."""
     line.project()
     slots = asyncio.run(find_user_slots(RecordFinder(line.store, line.partitions), "acme", user))
-    state = asyncio.run(audits_of(line).replay("acme", user, Moment.parse(as_of), slots))
-    return Replay.from_state(state, user, 0)
+    reading = asyncio.run(audits_of(line).replay("acme", user, Moment.parse(as_of), slots))
+    return asyncio.run(Streamed(Replay, encode_replay(reading, user, 0)).parse())
 
 
 def find_content(state):
@@ -92,7 +93,7 @@ def export(line, folder, user="ann"):
 
 def read_own_copy(line, user="ann"):
     line.project()
-    return find_words(asyncio.run(StorePeople(line.store, line.partitions).copy("acme", user)))
+    return find_words(asyncio.run(read_export(line.store, user, line.partitions)))
 
 
 @pytest.mark.parametrize(("user", "count"), [("ann", 10), ("bob", 7), ("u1", 9), (SHARED, 1), ("nobody", 0)])
@@ -188,7 +189,9 @@ def test_guarantee_7_an_erasure_between_the_readings_hides_its_data():
     asyncio.run(user.find_streams(shop.log, [0]))
     asyncio.run(user.find_parents_and_orphans(shop.log, [0]))
     shop.say(commands.erase_owner())
-    assert find_words(asyncio.run(replay_user(shop.log, 1, user, Moment(), project))) == read_own_copy(shop)
+    assert find_words(asyncio.run(replay_user(shop.log, user, ReplayPlan(1, Moment(), project))).rows) == read_own_copy(
+        shop
+    )
 
 
 def test_the_routes_list_an_erased_memory_as_they_do_with_its_agent():

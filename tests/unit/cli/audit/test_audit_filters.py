@@ -95,12 +95,13 @@ def test_a_replay_by_name_lists_only_the_erasures_that_may_belong_to_it(data, ev
         memory.session("other", user="ann").delete()
 
         session = memory.replay(user="ann", session="run", as_of=as_of)
+        erased_session = memory.replay(user="ann", session="other", as_of=as_of)
         conversation = memory.replay(user="ann", conversation="other", as_of=as_of)
 
     assert session.events == [events[3]]
     assert session.messages == []
-    certainty = {item.id: item.certain for item in session.erased}
-    assert certainty == {f"{events[0].session_id}/0": True, f"{events[2].session_id}/0": False}
+    assert {item.id: item.certain for item in session.erased} == {f"{events[0].session_id}/0": True}
+    assert {item.id: item.certain for item in erased_session.erased} == {f"{events[2].session_id}/0": False}
     assert conversation.messages == [kept]
     assert conversation.events == conversation.erased == []
 

@@ -151,7 +151,7 @@ def test_a_failed_audit_ends_its_lines_with_the_error_of_a_plain_request(pipelin
     async def fail(*_):
         raise error
 
-    monkeypatch.setattr(Services, "call", fail)
+    monkeypatch.setattr(Services, "start", fail)
     server = served(pipeline)
     question = {"stream": pipeline.memory}
     response = server.sap("GET", "/audit/history", headers={"accept": "application/x-ndjson"}, params=question)

@@ -1,0 +1,84 @@
+"""Complete the outlined rows of a past state while the answer is being sent (see `rereading.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack
+from types import TracebackType
+from typing import Self
+
+from mnemolog.audit.past import rereading
+from mnemolog.audit.past.being_erased import Attribution
+from mnemolog.audit.past.rereading import Location, OpenFacts, Rereader
+from mnemolog.audit.past.rows import PastRow, RowFold
+from mnemolog.audit.past.state_at import LostEntry, PastState
+from mnemolog.audit.verification.stores import Project
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.records import FactRecord
+
+
+class StateReading:
+    """A context manager that reads whole rows. A row that was erased in the meantime is added to `state.lost`."""
+
+    def __init__(self, open_log: OpenFacts, project: Project, state: PastState) -> None:
+        """`state` is the result of the first reading."""
+        self.state = state
+        self._open_log = open_log
+        self._project = project
+        self._stack = AsyncExitStack()
+        self._rereader: Rereader | None = None
+        self._erased_since: dict[str, LostEntry] = {}  # by the key of the row
+
+    async def __aenter__(self) -> Self:
+        """Open the log, unless the state is so small that all of its rows are whole."""
+        state = self.state
+        if not all(row.is_whole for row in state.rows):
+            log = await self._stack.enter_async_context(self._open_log())
+            self._rereader = Rereader(log, state.hiding, state.streams, self._add_erasure)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Close the log."""
+        await self._stack.__aexit__(kind, error, trace)
+
+    async def read(self, rows: Iterable[PastRow]) -> AsyncGenerator[list[PastRow], None]:
+        """Yield these rows of the state whole, in batches and in the given order. Raises Unavailable."""
+        if self._rereader is None:
+            yield list(rows)
+            return
+        for batch, locations in rereading.split_batches(rows, PastRow.list_locations):
+            records = await self._rereader.read(locations)
+            yield await asyncio.to_thread(self._complete_rows, batch, records)
+
+    def _complete_rows(self, rows: Sequence[PastRow], records: Mapping[Location, FactRecord]) -> list[PastRow]:
+        fold = RowFold(self._project)
+        for location, record in records.items():
+            fold.take(decode_fact(record, linked=False), location)
+
+        whole_rows = []
+        for row in rows:
+            if lost := self._erased_since.get(row.key) or self.state.find_hidden(row):
+                self.state.lost.append(lost)
+            elif all(location in records for location in row.list_locations()):
+                whole_rows.append(fold.rows[row.key])
+            else:
+                raise rereading.make_missing_fact_error()
+        return whole_rows
+
+    def _add_erasure(self, fact: Fact) -> None:
+        attribution = Attribution(fact.time, fact.actor, fact.command)
+        for took in fact.payload.took if isinstance(fact.payload, Erased) else ():
+            lost = LostEntry(fact.stream, took.subject, (), attribution, sure=True)
+            self._erased_since[_name_row(fact, took.subject)] = lost
+
+
+def _name_row(erasure: Fact, subject: str) -> str:
+    """Return the key of the row for a subject in an erasure's stream."""
+    if subject.startswith("message/"):
+        return f"{erasure.tenant}/{subject}"
+    return f"{erasure.stream}/{subject}" if subject.startswith("event/") else erasure.stream
