@@ -170,3 +170,53 @@ def test_an_adk_session_outlives_the_policy(folder, memory, monkeypatch):
     asyncio.run(add_turn("Order a kettle.", ADDRESS_ECHO))
     messages = memory.conversation("chat", user="ida", agent="shop").messages(withdrawn=False)
     assert [message.text for message in messages] == ["Order a kettle.", ADDRESS_ECHO]
+
+
+FARES = [
+    {"role": "user", "content": "Tell me whenever the ferry fare changes.", "ref": "question"},
+    {"role": "assistant", "content": "I will.", "ref": "answer"},
+    {"role": "assistant", "content": "The fare rose to 310 kroner.", "ref": "first"},
+    {"role": "assistant", "content": "Night crossings now cost half.", "ref": "second"},
+    {"role": "assistant", "content": "Bicycles travel free from May.", "ref": "third"},
+]
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+@pytest.mark.parametrize("days_until_first", [0, 20])
+def test_follow_ups_are_stored_after_the_question_has_expired(memory, chat, monkeypatch, days_until_first, is_erased):
+    question, _ = chat.sync(FARES[:2], store=True)
+    pass_days(monkeypatch, days_until_first)
+    chat.sync(FARES[:3], store=True)
+    if is_erased:
+        chat.delete_message(question.id)
+    pass_days(monkeypatch, 35 - days_until_first)
+    memory.set_retention(message_days=30)
+    assert main(["retention", "sweep"]) == 0
+
+    assert [held.state for held in chat.sync(FARES)[3:]] == ["gone" if is_erased else "unknown"] * 2
+    assert [held.state for held in chat.sync(FARES, store=True)[3:]] == ["gone" if is_erased else "stored"] * 2
+    assert len(chat.messages()) == (days_until_first > 0) + (0 if is_erased else 2)
+
+
+def test_an_old_reply_between_expired_replies_is_not_taken_for_a_follow_up(memory, chat, monkeypatch):
+    chat.sync([*FARES[:2], FARES[3]], store=True)
+    expire_messages(memory, monkeypatch)
+    assert [held.state for held in chat.sync(FARES, store=True)] == ["gone"] * 4 + ["stored"]
+
+
+def test_a_restore_keeps_expired_and_erased_messages_apart(folder, tmp_path, monkeypatch):
+    backup, erasures, restored = (str(tmp_path / name) for name in ("backup.tar", "list", "restored"))
+    with Memory(folder) as memory:
+        chat = memory.conversation("chat", user="ida")
+        _, locker = chat.sync([ADDRESS, LOCKER], store=True)
+        assert main(["backup", backup]) == 0
+        chat.delete_message(locker.id)
+        expire_messages(memory, monkeypatch)
+    assert main(["erasures", "list", erasures]) == 0
+    assert main(["restore", backup, "--erasures", erasures, "--data", restored]) == 0
+
+    with Memory(restored) as memory:
+        chat = memory.conversation("chat", user="ida")
+        assert not is_withdrawn(chat, [ADDRESS, LOCKER])
+        assert is_withdrawn(chat, [ADDRESS, LOCKER], LOCKER_ECHO)
+    assert main(["audit", "verify", "--data", restored]) == 0
