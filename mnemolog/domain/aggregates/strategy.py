@@ -1,4 +1,4 @@
-"""Lifecycle strategies of a session: what should happen to it, and when.
+"""Session lifecycle strategies, which define what happens to a session and when.
 
 They are stored and returned as the caller wrote them. Decisions use only the `Strategy` values in the state.
 
@@ -24,14 +24,14 @@ _MAX_SECONDS = 63_072_000  # two years
 _STRICT = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 StrategyKind = Literal["soft_delete", "extract_memories"]
-"""What a strategy does; each fires at most once."""
+"""A strategy's action. Each runs at most once."""
 KINDS: tuple[StrategyKind, ...] = ("extract_memories", "soft_delete")
 """The order in which timers are checked: memories must be extracted before the session is hidden."""
 Seconds = Annotated[int, Field(ge=1, le=_MAX_SECONDS)]
 
 
 class Trigger(BaseModel):
-    """The condition: exactly one of these five."""
+    """A strategy's condition. Exactly one field must be set."""
 
     model_config = _STRICT
     ttl: Seconds | None = None
@@ -49,7 +49,7 @@ class Trigger(BaseModel):
 
 
 class Options(BaseModel):
-    """How memories are to be extracted."""
+    """Options for memory extraction."""
 
     model_config = _STRICT
     soft_delete: bool | None = Field(default=None, alias="softDelete")
@@ -74,7 +74,7 @@ class LifecycleStrategy(BaseModel):
 
 
 class StrategyRearmed(Payload):
-    """A timer of this type was checked, and rescheduled to `due` (ISO-8601), or disabled if `due` is null."""
+    """A timer was rescheduled to `due` (ISO-8601), or disabled if `due` is null."""
 
     TYPE: ClassVar[str] = "session.strategy-rearmed.v1"
     type: str
@@ -94,7 +94,7 @@ def check_strategy(strategy: dict[str, Any]) -> dict[str, Any]:
 
 
 def default(rules: Rules) -> dict[str, Any]:
-    """Return the strategy for sessions without any: soft deletion after 180 days, unless the rules differ."""
+    """Return the default strategy: soft deletion after 180 days, unless the rules specify otherwise."""
     return {"type": "soft_delete", "trigger": {"ttl": rules.default_ttl}}
 
 
@@ -102,7 +102,7 @@ def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -
     """Convert strategies from the caller's JSON to the `Strategy` values that the state stores."""
     folded_strategies = []
     for strategy in strategies:
-        # A valid trigger has exactly one setting. That of `never` is True, and becomes the limit 1.
+        # A valid trigger has exactly one setting. For `never` it is True, which becomes a limit of 1.
         ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
         hashed = reader.hash("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
@@ -111,9 +111,9 @@ def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -
 
 
 def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[str, ...]:
-    """Return the types of strategies that are due at these counts of events and tokens, extraction first.
+    """Return the strategy types that are due at these event and token counts, with extraction first.
 
-    The counts come from the facts, so a new rule for counting does not change earlier decisions.
+    The counts are stored in facts, so changing how tokens are counted does not affect earlier decisions.
     """
     counts = {"eventCount": events, "tokenCount": tokens}
     due_types = {
@@ -126,7 +126,7 @@ def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[st
 
 
 def deadline(state: SessionState, kind: str) -> int:
-    """Return when (µs) the next timer of a type is due, or 0 if there is no such timer.
+    """Return when (µs) the next timer of this type is due, or 0 if there is none.
 
     The deadline comes from the current trigger: `ttl` after the creation, or `idle` after the last event.
     """
@@ -140,7 +140,7 @@ def deadline(state: SessionState, kind: str) -> int:
 
 
 def is_hiding(state: SessionState, kind: str) -> bool:
-    """Tell whether a strategy of this type hides the session in the end."""
+    """Return whether a strategy of this type eventually hides the session."""
     return any(strategy.hides for strategy in state.strategies if strategy.type == kind)
 
 
@@ -166,5 +166,5 @@ def refusal(
 
 
 def _list_unending(strategies: Sequence[Strategy]) -> set[str]:
-    """Return the types of the strategies with the trigger `never`."""
+    """Return the strategy types whose trigger is `never`."""
     return {strategy.type for strategy in strategies if strategy.trigger == "never"}

@@ -1,1 +1,1 @@
-"""What an export, an import, a restore and an undo make of stored facts."""
+"""Rules for exporting, importing, restoring and undoing stored facts."""
