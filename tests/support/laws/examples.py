@@ -36,6 +36,10 @@ EXAMPLES = {
     # Passing time
     "a neighbour's old key swallows no write": "a=said; b=forget neighbour; c=reuse key after days",
     "a synced chat outlives the policy": "a=said; b=begin history; c=month passes with policy; d=continue history",
+    "an expiry outlasts a move": "a=said; b=begin history; c=month passes with policy; d=move; e=continue history",
+    "an expiry outlasts a restore": (
+        "a=said; b=begin history; c=back up; d=month passes with policy; e=restore backup; f=continue history"
+    ),
     "an aged message withdraws no reply": "a=said; b=begin reply; c=month passes with policy; d=publish reply",
     "an aged memory withdraws no reply": "a=written; b=begin reply; c=memories expire; d=publish reply",
     "an erasure before a sweep still withdraws it": (

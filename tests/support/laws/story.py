@@ -62,6 +62,7 @@ class Story:
         """Those of its sources that have aged out."""
         self.history = []
         """A synced history that the program will continue later."""
+        self.history_label = ""
         self.has_history_expired = False
 
         # The engine keeps these up to date.

@@ -19,6 +19,7 @@ def forget_neighbour(story):
 def begin_history(story):
     name = f"long {story.label}"
     story.history = [{"role": "user", "text": f"Deliver to Storgata {ord(story.label)}41.", "ref": name}]
+    story.history_label = story.label
     story.has_history_expired = False
     story.chat(name).sync(story.history, store=True)
 

@@ -1,5 +1,6 @@
 """What an operator does with all of a user's data."""
 
+from mnemolog.domain.chat.refs import list_receipt_messages
 from tests.support.laws.oracle import Law, View, under
 from tests.support.laws.story import need
 
@@ -25,7 +26,7 @@ def rehearse_move(story):
 def move(story):
     """Import the user under a new name, and go on there."""
     need(story.export_records())
-    export = story.me.export()
+    export = _disguise_missing_messages(story.me.export())
     story.user += " moved"
     story.send_twice(lambda: story.memory.import_person(export, user=story.user))
 
@@ -34,3 +35,13 @@ def move(story):
             story.expect.may_change_at([(ban.word, View.STORE)])
     story.end_retries()
     story.undos.clear()  # The copy has ids of its own.
+
+
+def _disguise_missing_messages(export):
+    """Change the ids of expired and erased messages, because another deployment's sequencer would not know them."""
+    stored_ids = {row["id"] for row in export["messages"]}
+    for row in export["messages"]:
+        for entry in list_receipt_messages(row.get("metadata") or {}):
+            if entry.get("id") and entry["id"] not in stored_ids:
+                entry["id"] = f"00{entry['id'][2:]}"
+    return export

@@ -87,11 +87,12 @@ def restore_backup(story):
     """Lose the writes since the backup. What was erased, undone, retired or forgotten since then stays away."""
     yield story.store.restore
     story.given = []  # Its sources may be lost.
-    story.history = []  # A restore does not record which messages have expired.
     if story.backup is None:  # The store has made one just now.
         return
 
     label, user = story.backup
+    if user != story.user or story.history_label > label:  # The backup lacks the synced history.
+        story.history = []
     if user != story.user:  # The move is lost, too, and so is all that was done to the copy.
         story.user = user
         story.expect.lift(lambda ban: ban.cause > label)

@@ -135,6 +135,7 @@ def test_an_undo_that_a_sync_has_seen_outlasts_the_expiry(memory, chat, monkeypa
 def test_a_malformed_receipt_counts_as_an_erasure(memory, chat, messages):
     metadata = {RECEIPTS: [make_receipt("chat", ADDRESS["ref"])], RECEIPT_MESSAGES: messages}
     memory.conversation(RECEIPTS, user="ida").add("system", NO_WORDS, metadata=metadata)
+    assert memory.export(user="ida")["messages"][0]["metadata"] == metadata
     assert is_withdrawn(chat, [ADDRESS])
 
 
@@ -220,3 +221,30 @@ def test_a_restore_keeps_expired_and_erased_messages_apart(folder, tmp_path, mon
         assert not is_withdrawn(chat, [ADDRESS, LOCKER])
         assert is_withdrawn(chat, [ADDRESS, LOCKER], LOCKER_ECHO)
     assert main(["audit", "verify", "--data", restored]) == 0
+
+
+def test_moves_keep_expired_and_erased_messages_apart(memory, chat, monkeypatch):
+    _, locker = chat.sync([ADDRESS, LOCKER], store=True)
+    chat.delete_message(locker.id)
+    expire_messages(memory, monkeypatch)
+    memory.import_person(memory.export(user="ida"), user="moved")
+
+    with Memory(":memory:") as destination:
+        destination.import_person(memory.export(user="moved"))
+        moved = destination.conversation("chat", user="moved")
+        assert not is_withdrawn(moved, [ADDRESS, LOCKER])
+        assert is_withdrawn(moved, [ADDRESS, LOCKER], LOCKER_ECHO)
+
+
+def test_an_expiry_at_the_source_does_not_hide_an_erasure_at_the_destination(memory, chat, monkeypatch):
+    chat.sync([LOCKER], store=True)
+    early = memory.export(user="ida")
+    early["messages"] = [row for row in early["messages"] if row["group"] != RECEIPTS]
+    expire_messages(memory, monkeypatch)
+
+    with Memory(":memory:") as destination:
+        destination.import_person(early)
+        destination.import_person(memory.export(user="ida"))
+        moved = destination.conversation("chat", user="ida")
+        moved.delete_message(moved.messages()[0].id)
+        assert is_withdrawn(moved, [LOCKER], LOCKER_ECHO)
