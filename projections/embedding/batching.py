@@ -1,4 +1,4 @@
-"""What all embedders share: batches of texts of similar length, a fair lock for the model, and normalised vectors."""
+"""Helpers shared by all embedders: batching by length, a fair lock and vector normalisation."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 BATCH_TEXTS = 16
-"""The batch size of short texts for one core. Larger batches are no cheaper per text."""
+"""The per-core batch size for short texts. Larger batches are no cheaper per text."""
 TURN_TOKENS = 2_048
-"""The most tokens in one batch: a fraction of a second's work."""
+"""The maximum tokens per batch, which takes a fraction of a second."""
 _MOST_PADDING_TOKENS = 24
 LONGEST_WINDOW = 1_024
-"""In tokens. The memory for attention grows quadratically: about 200 MiB at this length, 13 GiB at 8,192."""
+"""The maximum window in tokens. Attention memory is quadratic: about 200 MiB here, and 13 GiB at 8,192."""
 
 
 class FairLock:
@@ -33,7 +33,7 @@ class FairLock:
     """
 
     def __init__(self) -> None:
-        """Start unlocked."""
+        """Create an unlocked lock."""
         self._gate = threading.Lock()
         self._model = threading.Lock()
 
@@ -52,8 +52,8 @@ def pack_batches(
 ) -> Iterator[list[Item]]:
     """Yield the items in batches of at most `most_items` items and about `most_tokens` tokens.
 
-    Pass the items sorted by length: a batch is padded to its last item. A batch also ends where its padding would cost
-    more than another run of the model.
+    Items must be sorted by length, because a batch is padded to its last item. A batch also ends when padding would
+    cost more than another model run.
     """
     batch: list[Item] = []
     own_tokens = 0
@@ -71,7 +71,7 @@ def pack_batches(
 
 
 def normalise_vector(row: Matrix) -> Matrix:
-    """Return a vector scaled to length 1. A vector of zeros has no direction; it becomes the first axis."""
+    """Scale a vector to length 1. A zero vector becomes the unit vector on the first axis."""
     length = np.linalg.norm(row)
     if length == 0:
         axis = np.zeros_like(row)

@@ -1,8 +1,8 @@
-"""The built-in models' files on the Hugging Face hub, and in the hub's cache on this machine.
+"""Locate the built-in models' files on the Hugging Face hub and in the local hub cache.
 
 1. Only `download` uses the network. For the default model, only `mnemolog models get` calls it.
-2. The hub's own client downloads, so its settings apply: `HF_HOME`, `HF_ENDPOINT`, proxies.
-3. Nothing here decides whether the files are the right ones: `model_files` compares their digests.
+2. Downloads use the hub's client, so `HF_HOME`, `HF_ENDPOINT` and proxy settings apply.
+3. The files are not verified here. `model_files` checks their digests.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
-"""The pinned commit, then the branch as a fallback, since a company's mirror may have nothing else."""
+"""The pinned commit, then the branch as a fallback for company mirrors that have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
 _RETRY_DELAYS_SECONDS = (2, 5)
@@ -59,7 +59,7 @@ MULTILINGUAL = BuiltinModel(
 
 
 def find_cached_folders(model: BuiltinModel) -> Iterator[Path]:
-    """Yield the folders of this machine's cache that may have the model, without using the network."""
+    """Yield the local cache folders that may contain the model, without using the network."""
     for revision in model.revisions:
         try:
             yield _download_snapshot(model, revision, local_files_only=True)
@@ -81,7 +81,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
                 if force:  # If the hub is unreachable, the client would silently return its cached files.
                     model_info(model.repository, revision=revision, timeout=_TIMEOUT_SECONDS)
                 _download_snapshot(model, revision, force_download=force)
-            except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
+            except Exception as error:  # noqa: BLE001 -- the client's errors have no common base class
                 reasons.append(str(error.__cause__ or error).strip().partition("\n")[0].rstrip("."))
             else:
                 return

@@ -1,4 +1,4 @@
-"""The thread on which a worker runs its model, with a low priority for work that nobody waits for."""
+"""A worker's model thread, which gives background work a lower priority."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _QUIET_SECONDS = 0.02
 
 
 class ModelThread(ThreadPoolExecutor):
-    """An executor with one thread, for one event loop. What is submitted waits for at most one background step."""
+    """A single-thread executor for one event loop. Submitted work waits for at most one background step."""
 
     def __init__(self) -> None:
         super().__init__(1, thread_name_prefix="mnemolog-embedding")

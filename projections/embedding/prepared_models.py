@@ -1,10 +1,10 @@
-"""Embedding models prepared for ONNX Runtime: each is made once, in a folder that all servers of a user share.
+"""Prepare embedding models for ONNX Runtime once, in a folder shared by all of a user's servers.
 
-1. A built-in model is written from its weights. Any other is exported by PyTorch, which takes longer.
+1. A built-in model is built from its weights. Others are exported with PyTorch, which takes longer.
 2. A model is written to a draft folder, must reproduce the vectors of sentence-transformers, and is then renamed. A
    file lock lets one process prepare the model while the others wait. Drafts left by killed processes are deleted.
-3. A failed export is cached until the version of a library changes.
-4. All are prepared in floats. For a built-in model, `precision` adds integers, and chooses between the two.
+3. An export failure is cached until a library version changes.
+4. All models are prepared as floats. For built-in models, `precision` adds an integer graph and picks one.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def folder_for(model: str, models: Path) -> Path:
 def load(model: str, models: Path, precision: str = "auto") -> OnnxEmbedder:
     """Load a prepared model. Raises UnusableModelError if the folder has none.
 
-    A commit of a model on the hub may also have been prepared under its name alone.
+    A pinned hub model may also have been prepared under its unpinned name.
     """
     try:
         return _load_folder(model, folder_for(model, models), precision)
@@ -65,7 +65,7 @@ def _load_folder(model: str, folder: Path, precision: str) -> OnnxEmbedder:
 
 
 def prepare(model: str, models: Path, precision: str = "auto") -> OnnxEmbedder:
-    """Load a prepared model; make it first if it is missing or damaged.
+    """Load a prepared model, preparing it first if it is missing or damaged.
 
     Raises UnexportableError, WrongFilesError, OSError, and ModuleNotFoundError if a library is missing.
     """
@@ -111,7 +111,7 @@ def _write_folder(model: str, folder: Path) -> None:
 
 
 def refusal(model: str, models: Path) -> str | None:
-    """Return why a model could not be exported with the installed libraries; None if it is not known to fail."""
+    """Return why a model failed to export with the installed libraries, or None if it has not failed."""
     try:
         record = json.loads(_locate_refusal(folder_for(model, models)).read_bytes())
         return str(record["reason"]) if record["made_with"] == _read_versions() else None
@@ -126,13 +126,13 @@ def _write_draft(model: str, draft: Path) -> None:
     else:
         torch_export.write(model, draft)
     try:
-        OnnxEmbedder(draft)  # not kept: Windows does not rename open files
+        OnnxEmbedder(draft)  # not kept, because Windows cannot rename open files
     except UnusableModelError as error:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 
 
 def _read_versions() -> dict[str, str]:
-    """Return the version of each library that an export depends on, "" for those that are not installed."""
+    """Return the version of each export dependency, or "" if it is not installed."""
     versions = {}
     for library in _LIBRARIES:
         try:

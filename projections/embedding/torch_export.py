@@ -1,8 +1,8 @@
-"""Export a sentence-transformers model with PyTorch to a folder that ONNX Runtime reads.
+"""Export a sentence-transformers model from PyTorch to ONNX.
 
 1. The whole model is exported, from token ids to the vector of a text, whatever modules it has.
-2. An export is accepted only if it gives the same vectors as sentence-transformers: for short and long texts, in many
-   scripts, in batches of different shapes. Otherwise it is refused, with the reason.
+2. An export is accepted only if it matches sentence-transformers for short and long texts, many scripts and different
+   batch shapes. Otherwise it is rejected with a reason.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def _export_graph(
 ) -> None:
     """Write the graph with one of torch's two exporters, and verify it. Raises UnexportableError.
 
-    The older exporter needs a sixth of the time; the newer one supports more models.
+    The older exporter is six times faster, but the newer one supports more models.
     """
     try:
         _write_graph(torch_model, input_names, folder / GRAPH, dynamo=dynamo)
@@ -131,7 +131,7 @@ def _list_input_names(torch_model: Any) -> list[str]:
 
 
 def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dynamo: bool) -> None:
-    """Write the model's graph to `file`: token ids in, normalised vectors out, for any number and length of texts."""
+    """Write a graph to `file` that maps token ids to normalised vectors, for any batch size and text length."""
     torch = import_module("torch")  # This hides the optional package from the type checker.
 
     class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # mypy does not see torch
@@ -152,7 +152,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
     example = torch_model.tokenizer(["hello, world", "a longer text", "dark mode and metric units"], padding=True)
     arguments = tuple(torch.tensor(example[name], dtype=torch.int64) for name in input_names)
     options = {"input_names": list(input_names), "output_names": ["vectors"], "opset_version": _OPSET}
-    # Each exporter has its own way to say that the number and the length of the texts may vary.
+    # Each exporter specifies dynamic batch size and text length differently.
     if dynamo:
         dynamic = torch.export.Dim.DYNAMIC
         shape_options = {
@@ -166,7 +166,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
         torch.onnx.export(
             ExportedModel().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **options, **shape_options
         )
-    if not dynamo:  # separate weights are mapped into memory, not read: saves 80 MiB for the default model
+    if not dynamo:  # separate weights are memory-mapped, which saves 80 MiB for the default model
         onnx = import_module("onnx")
         onnx.save_model(
             onnx.load(str(file)), str(file), save_as_external_data=True, location=f"{GRAPH}.data", size_threshold=1024
@@ -174,7 +174,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
 
 
 def samples(window: int) -> list[str]:
-    """Return texts of many kinds, with lengths up to several windows."""
+    """Return varied texts up to several windows long."""
     generator = np.random.default_rng(0)
     words = [
         "the",
@@ -197,7 +197,7 @@ def samples(window: int) -> list[str]:
 
 
 def _verify(exported: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None:
-    """Compare with the original's vectors, for all texts together and for each alone. Raises UnexportableError."""
+    """Compare with the original's vectors, both batched and one at a time. Raises UnexportableError."""
     together = np.asarray(exported.embed(texts))
     alone = np.concatenate([exported.embed([text]) for text in texts])
     for vectors in (together, alone):

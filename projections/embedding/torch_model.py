@@ -1,15 +1,14 @@
 """Embed texts with a sentence-transformers model on this machine, or with a hashing stand-in for tests.
 
-The default model is loaded from its files on this machine, without any network. The Hugging Face hub is used only for
-a name that the caller gives.
+The default model is loaded from local files. The Hugging Face hub is used only if the caller specifies a hub model.
 
 1. Long texts are not truncated: a text longer than the model's window is embedded in overlapping windows, and its
    vector is their normalised mean.
 2. A text within the window gets exactly the vector that sentence-transformers gives it.
-3. Equal texts are embedded once, and texts of similar length together.
+3. Duplicate texts are embedded once, and texts are batched by length.
 4. Importing this module is cheap: torch and sentence-transformers are imported with the first model.
-5. The embedder is thread-safe. One batch at a time goes through the model, as torch uses all cores for it. Callers take
-   turns after each batch, so a query waits a fraction of a second, not until a long import is done.
+5. The embedder is thread-safe. It runs one batch at a time, because torch uses all cores. Callers take turns after each
+   batch, so a query waits only a fraction of a second during a long import.
 """
 
 from __future__ import annotations
@@ -36,13 +35,13 @@ _log = logging.getLogger(__name__)
 _CHARACTERS_A_TOKEN = 4
 """A rough mean, used only to size batches."""
 _UNLIMITED_TOKENS = 1_000_000
-"""A reported limit above this stands for no limit."""
+"""A reported limit above this means no limit."""
 _DEFAULT_WINDOW_TOKENS = 512
 """The window used for a model that accepts any number of tokens."""
 
 
 class SentenceTransformerEmbedder:
-    """Implements the port `Embedder` with sentence-transformers."""
+    """Implements the `Embedder` port with sentence-transformers."""
 
     def __init__(
         self,
@@ -52,10 +51,10 @@ class SentenceTransformerEmbedder:
         batch: int = 64,
         overlap: int = 32,
     ) -> None:
-        """Load a model: the default one, a folder, or a name on the hub, each with or without a revision.
+        """Load the default model, a folder or a hub model, optionally with a revision.
 
-        `batch` texts or windows go through the model at once; neighbouring windows share `overlap` tokens. Raises
-        ForeignCodeError if the model needs its own code, and ValueError if it has a token limit but no fast tokenizer.
+        `batch` is the number of texts or windows per run, and adjacent windows share `overlap` tokens. Raises
+        ForeignCodeError if the model needs custom code, or ValueError if it has a token limit but no fast tokenizer.
         """
         folder = folder_of(model)
         name, revision = split(model)
@@ -105,7 +104,7 @@ class SentenceTransformerEmbedder:
         self._turns = FairLock()
 
     def _read_commit(self) -> str:
-        """Return the commit of the hub that was loaded."""
+        """Return the hub commit that was loaded."""
         config = getattr(self._model[0], "config", None)
         return str(getattr(config, "_commit_hash", None) or "main")
 
@@ -123,7 +122,7 @@ class SentenceTransformerEmbedder:
         """Return a normalised float32 vector (a numpy row) for each text, in order.
 
         1. Split each distinct text into the model's windows.
-        2. Encode texts of one window directly.
+        2. Encode single-window texts directly.
         3. Embed the windows of the others, average them for each text, and normalise.
         """
         distinct = list(dict.fromkeys(texts))
@@ -190,10 +189,10 @@ class SentenceTransformerEmbedder:
 
 
 class HashingEmbedder:
-    """Implements the port `Embedder` without a model: hashes words and their trigrams into 64 dimensions.
+    """An `Embedder` without a model, which hashes words and trigrams into 64 dimensions.
 
-    It is deterministic and needs nothing else. Texts that share words or spelling are similar; texts that share only
-    their meaning are not. For tests and for `MNEMOLOG_MODEL=hashing`.
+    It is deterministic and has no dependencies. Similarity reflects shared words or spelling, but not meaning. It is
+    used in tests and for `MNEMOLOG_MODEL=hashing`.
     """
 
     model = "hashing@1"

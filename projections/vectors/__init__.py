@@ -1,1 +1,1 @@
-"""What all vector indexes share."""
+"""Code shared by all vector indexes."""

@@ -1,8 +1,8 @@
-"""Check whether an index has the current texts of a scope, although it may be behind with those of others.
+"""Check whether the index is up to date for one scope, even if it lags for others.
 
 1. Usually the index has passed the scope's last change, and nothing else is checked.
-2. Otherwise the memories changed since its checkpoint are looked up in it: the indexer gives a few short texts of each
-   owner priority over earlier texts of others.
+2. Otherwise, memories changed since the checkpoint are looked up in the index, because the indexer prioritises a few
+   short texts per owner.
 
 A *scope* is a tenant, an agent and a user. The index's *checkpoint* is the log offset of the next fact to index.
 """
@@ -28,7 +28,7 @@ class Freshness:
     """Checks whether the vector index is up to date for a scope."""
 
     def __init__(self, store: Store, vectors: Vectors, indexed: WaitIndexed) -> None:
-        """`indexed` waits for the index."""
+        """`indexed` waits for the index to reach an offset."""
         self._store = store
         self._vectors = vectors
         self._indexed = indexed
@@ -36,13 +36,13 @@ class Freshness:
     async def wait_until_fresh(
         self, partition: int, scope: Scope, offset: int, vector: Sequence[float], seconds: float = 0.0
     ) -> bool:
-        """Wait until the index has a scope's texts up to an offset. Return True, or False after a timeout of `seconds`.
+        """Wait up to `seconds` for a scope's texts to be indexed up to an offset. Return False on timeout.
 
-        `vector` may be any vector: it is needed to look up memories in the index.
+        `vector` can be any vector. The index just needs one for lookups.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        wait = 0.0  # a lookup first is cheaper than waiting for other owners' texts
+        wait = 0.0  # trying a lookup first is cheaper than waiting for other owners' texts
         while not await self._indexed(partition, offset, wait):
             if not await self.count_missing(partition, scope, vector, before=offset):
                 return True
@@ -54,9 +54,9 @@ class Freshness:
     async def count_missing(
         self, partition: int, scope: Scope, vector: Sequence[float], before: float = math.inf
     ) -> int:
-        """Count the scope's memories that the index lacks, of those changed `before` an offset.
+        """Count the scope's memories that changed `before` an offset and are missing from the index.
 
-        If there are many, some that were indexed with priority or changed later may be counted, too.
+        If there are many, the count may include some that were indexed early or changed later.
         """
         index = keys.index("changed", *scope)
         checkpoint = await self._vectors.checkpoint(partition) or 0
@@ -67,7 +67,7 @@ class Freshness:
             if sum(offset >= checkpoint for offset, _, _ in entries) <= limit:
                 changed_rows = [row for offset, _, row in entries if checkpoint <= offset < before]
                 if missing := await self._find_missing(scope, vector, changed_rows):
-                    # A memory may have been changed or deleted since it was read, in the index, too.
+                    # A memory may have been changed or deleted since it was read, including in the index.
                     rows = await self._store.rows(partition, [key for _, key, row in entries if row["id"] in missing])
                     return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
                 return 0
@@ -76,7 +76,7 @@ class Freshness:
         return await self._count_behind(partition, index, checkpoint)
 
     async def _find_missing(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> dict[str, int]:
-        """Return, by id, the text versions of these memories that the index lacks."""
+        """Return the text versions that are missing from the index, keyed by memory id."""
         if not rows:
             return {}
         hits = await self._vectors.search(scope, vector, len(rows), [row["id"] for row in rows])

@@ -68,7 +68,7 @@ class IndexWriter:
                 await self._vectors.apply(self._partition, (), stored_ids, self.stored)
 
     async def _list_removals(self, records: Sequence[FactRecord], removed_ids: set[str]) -> list[str]:
-        """Return the ids that these records remove, without the messages that the index will never have."""
+        """Return the ids that these records remove, excluding messages that will never be indexed."""
         if self._select_messages is None or not removed_ids:
             return sorted(removed_ids)
         _, message_ids = changes([record for record in records if not is_about_memory(record)])

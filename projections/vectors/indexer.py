@@ -49,9 +49,9 @@ from mnemolog.projections.vectors.points import IndexFull
 _log = logging.getLogger(__name__)
 BATCH = 256
 _BATCH_CHARACTERS = EMBEDDED
-"""Characters of all texts in a batch, unless a single text is longer. Embedding them takes less than a second."""
+"""The character limit for a batch, unless one text is longer. Embedding this much takes under a second."""
 _FRAME_BYTES = 300
-"""Bytes of a fact's value besides its text."""
+"""The size of a fact's value, excluding its text."""
 
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """A metrics callback, called with the records of a batch and its duration in seconds."""
@@ -60,8 +60,8 @@ OnIndexed = Callable[[Sequence[FactRecord], float], None]
 class EmbeddingBudget(NamedTuple):
     """How embedding shares the process with other work.
 
-    `threads` run the model, so that the event loop stays free. `texts` returns how many texts may be embedded before it
-    is called again. 0 stops the work, and vectors that are not stored yet are computed again later.
+    `threads` run the model off the event loop. `texts` returns how many texts may be embedded before it is called
+    again. Returning 0 stops the work, and any unstored vectors are recomputed later.
     """
 
     threads: Executor | None = None
@@ -69,9 +69,9 @@ class EmbeddingBudget(NamedTuple):
 
 
 class Indexer:
-    """Indexes one partition; used by one task."""
+    """Indexes one partition. Use from a single task."""
 
-    def __init__(  # noqa: PLR0913 -- the optional ones are passed by name
+    def __init__(  # noqa: PLR0913 -- optional arguments are passed by keyword
         self,
         log: Log,
         store: Store,
@@ -88,9 +88,9 @@ class Indexer:
     ) -> None:
         """Facts come from `log`, scopes from `store`; `indexed` is called after each batch.
 
-        `recheck_seconds` is the least time between two reads of the index's checkpoint. It must be 0 unless the index
-        moves its checkpoint conditionally, because writing to an index that was lost would hide the loss.
-        `pass_markers` advances an offset past Kafka's transaction markers.
+        `recheck_seconds` is the minimum interval between reads of the index's checkpoint. It must be 0 unless the index
+        updates its checkpoint conditionally, because writing to a lost index would hide the loss. `pass_markers`
+        advances an offset past Kafka's transaction markers.
         """
         self._log = log
         self._store = store
@@ -106,7 +106,7 @@ class Indexer:
         self._lookahead = Lookahead(self._reader, self._maker, self._writer)
 
         self.offset = -1
-        """Where the next batch begins."""
+        """The offset of the next batch."""
         self.behind = 0
         """The lag after the last batch, in facts."""
         self._next_check = 0.0
@@ -187,7 +187,7 @@ class Indexer:
     async def _seek_checkpoint(self) -> None:
         """Resume at the index's checkpoint, after discarding an index that does not match the log.
 
-        Raises Unavailable if the views were made from another log.
+        Raises Unavailable if the views were built from a different log.
         """
         stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
         if stored == self._writer.stored:
@@ -216,12 +216,12 @@ class Indexer:
 
 
 async def belongs_to_log(log: Log, partition: int, stored: Checkpoint) -> bool:
-    """Return whether an index's checkpoint was made from this log. Raises Unavailable."""
+    """Return whether an index's checkpoint matches this log. Raises Unavailable."""
     if stored.position == START:  # Up to 0.3.0, a checkpoint was only an offset.
         return stored.offset <= await log.end(partition)
     return await matches_log(log, partition, stored)
 
 
 def _estimate_characters(record: FactRecord) -> int:
-    """Return about how many characters of a fact are to be embedded, estimated from its size."""
+    """Estimate from a fact's size how many characters need embedding."""
     return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME_BYTES) if is_about_memory(record) else 0

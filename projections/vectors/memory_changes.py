@@ -17,7 +17,7 @@ from mnemolog.domain.values.streams import own_id
 
 
 class ChangedText(NamedTuple):
-    """A memory's new text. The fact of an update does not say who owns the memory."""
+    """A memory's new text. Update facts do not include the owner."""
 
     tenant: str
     version: int

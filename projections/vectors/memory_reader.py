@@ -70,13 +70,13 @@ class MemoryReader:
         self._prefetched = None
 
     async def cut_page(self, page: Page, end: int) -> tuple[Sequence[FactRecord], bool]:
-        """Return a page's records before an offset, and whether it is certain that there are none."""
+        """Return a page's records before an offset, and whether there are definitely none."""
         if records := [record for record in page.records if record.offset < end]:
             return records, False
         return [], bool(page.records) or await self._has_only_markers(page.start, end)
 
     async def attach_scopes(self, texts: dict[str, ChangedText]) -> list[ScopedText]:
-        """Return the texts with their scopes, without memories that are gone or have a newer text."""
+        """Return the texts with their scopes, skipping memories that are gone or have newer text."""
         keys = [names.memory(tenant, identifier) for identifier, (tenant, _, _) in texts.items()]
         rows = await self._store.rows(self._partition, keys)
         scoped = []

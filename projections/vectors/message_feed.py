@@ -1,11 +1,12 @@
-"""Embed all messages of a partition in the order of the log, in the time that more urgent work leaves.
+"""Embed all of a partition's messages in log order, whenever there is no more urgent work.
 
-1. One task follows the end of the log and counts the messages, so the backlog is known even while nothing is embedded.
-   It queues the first few thousand. The others are read again in their turn, so memory does not grow with the backlog.
-2. Another task embeds them, across owners. It stays behind the `Indexer`, which has checked the views, and it takes the
+1. One task tails the log and counts messages, so the backlog is known even when embedding stalls. It queues the first
+   few thousand, and rereads the rest later to keep memory usage bounded.
+2. Another task embeds them, across owners. It stays behind the `Indexer`, which has checked the views, and reads the
    texts from the views, so an erased message never reaches the model.
-3. The checkpoint follows each batch. If it goes back, the index has lost points, and the feed starts again from there.
-4. Messages that have a vector are skipped: a search may have requested them from the `MessageIndexer`.
+3. The checkpoint is saved after each batch. If it moves backwards, the index has lost points, and the feed restarts
+   there.
+4. Messages that already have a vector are skipped, since a search may have had the `MessageIndexer` embed them.
 """
 
 from __future__ import annotations
@@ -40,31 +41,31 @@ _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 BATCH_MESSAGES = 128
 _BATCH_BYTES = 96 << 10
-"""The size of a batch's facts. The model returns 1.5 kB for each of their tokens."""
+"""The size limit for a batch's facts. The model returns 1.5 kB per token."""
 _BATCH_INTERVAL_SECONDS = 0.5
-"""The least time between small batches, whose requests would cost more than their vectors."""
+"""The minimum interval between small batches, whose request overhead would exceed the embedding cost."""
 _QUEUED_MESSAGES = 2_000
 _PAGE_FACTS = 500
 _CHECKPOINT_FACTS = 1_000
 """Facts without a message move the checkpoint only in steps of this size."""
 _CHECK_SECONDS = 5.0
-"""How often the stored checkpoint is read, to notice a loss."""
+"""How often to read the stored checkpoint to detect data loss."""
 _POLL_SECONDS = 0.02
 _RETRY_SECONDS = 1.0
 
 
 class FeedCheckpoints(Protocol):
-    """The checkpoints of messages, which are kept in the index, and are lost with it."""
+    """Message checkpoints. These are stored in the index, so they are lost along with it."""
 
     async def load_message_checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return up to where a partition's messages are embedded. Raises Unavailable."""
+        """Return the checkpoint up to which a partition's messages are embedded. Raises Unavailable."""
 
     async def save_message_checkpoint(self, partition: int, checkpoint: Checkpoint) -> None:
         """Move the checkpoint, unless it has changed since it was loaded. Raises Unavailable."""
 
 
 class _Message(NamedTuple):
-    """A message that waits for its vector: the size of its fact in bytes, and the checkpoint after that fact."""
+    """A message awaiting its vector, with its fact's size in bytes and the checkpoint after that fact."""
 
     tenant: str
     id: str
@@ -83,7 +84,7 @@ class BatchEmbedder:
         self._turn = asyncio.Lock()
 
     async def embed(self, partition: int, batch: Sequence[_Message]) -> None:
-        """Store the vectors of those messages that can be recalled, and have none. Raises Unavailable."""
+        """Embed and store the recallable messages that have no vector. Raises Unavailable."""
         async with self._turn:
             points = await self._make_points(partition, batch)
         if points:
@@ -91,7 +92,7 @@ class BatchEmbedder:
 
         projected = await self._store.read_checkpoint(partition)
         if projected is None or projected.offset < batch[-1].checkpoint.offset:
-            message = "the views are being rebuilt"  # So a missing row did not mean an erased message.
+            message = "the views are being rebuilt"  # A missing row may not mean an erased message.
             raise Unavailable(message)
 
     async def _make_points(self, partition: int, batch: Sequence[_Message]) -> list[Point]:
@@ -120,7 +121,7 @@ class BatchEmbedder:
 
 
 class _Backlog:
-    """The messages of a partition after a checkpoint. All are counted, and the first are queued."""
+    """A partition's messages after a checkpoint. All are counted, but only the oldest are queued."""
 
     def __init__(self, start: Checkpoint) -> None:
         self.queue = deque[_Message]()
@@ -130,7 +131,7 @@ class _Backlog:
         """The offset up to which the log was read."""
         self.has_grown = asyncio.Event()
         self._unqueued = 0
-        """The number of messages between these two."""
+        """The number of messages between these two positions."""
 
     @property
     def size(self) -> int:
@@ -155,7 +156,7 @@ class _Backlog:
         if counted:
             self._enqueue(counted)
         if len(counted) < len(records):
-            # The page reaches beyond `counted_to`, so nothing before that is left to queue.
+            # The page extends past `counted_to`, so everything before that is queued.
             self.queued_to = self.queued_to._replace(offset=self.counted_to)
 
         self._unqueued -= sum(map(_adds_message, counted))
@@ -183,7 +184,7 @@ class MessageFeed:
     ) -> None:
         """`get_indexed` returns the offset of the partition's `Indexer`.
 
-        One of the `logs` is read at its end, the other in a backlog: moving a reader of Kafka back and forth is slow.
+        One of `logs` tails the log and the other reads the backlog, because seeking a Kafka reader is slow.
         """
         self._partition = partition
         self._tail_log, self._backlog_log = logs
@@ -198,16 +199,16 @@ class MessageFeed:
         self._urgent_offset = 0
 
     def hurry(self, offset: int) -> None:
-        """Let no message before an offset wait for a fuller batch, even if the feed has yet to read it."""
+        """Embed messages before this offset without waiting for a full batch, even if they are not read yet."""
         self._urgent_offset = offset
         self._backlog.has_grown.set()
 
     def count_backlog(self) -> int:
-        """Return how many messages in the log the feed has not passed yet."""
+        """Count the messages that the feed has not processed yet."""
         return self._backlog.size
 
     async def run(self) -> None:
-        """Embed until cancelled, and wait for any server that is unavailable."""
+        """Embed until cancelled, retrying while a server is unavailable."""
         while True:
             await self._retry(self._seek_checkpoint)
             await race(self._count_messages(), self._embed_until_loss())
@@ -229,7 +230,7 @@ class MessageFeed:
             await asyncio.sleep(0 if len(records) == _PAGE_FACTS else _POLL_SECONDS)
 
     async def _embed_until_loss(self) -> None:
-        while await self._retry(self._step):  # noqa: ASYNC110 -- it only lets other tasks run
+        while await self._retry(self._step):  # noqa: ASYNC110 -- only yields to other tasks
             await asyncio.sleep(0)
 
     async def _step(self) -> bool:
@@ -267,7 +268,7 @@ class MessageFeed:
         has_room = len(batch) == len(ready) < BATCH_MESSAGES
         is_urgent = queue[0].checkpoint.offset <= self._urgent_offset
         if not batch or (has_room and not is_urgent and time.monotonic() < self._next_batch):
-            # Nothing signals the indexer's progress, so that is polled.
+            # The indexer does not signal progress, so poll.
             is_all_ready = len(ready) == len(queue) and not self._backlog.has_overflowed
             await self._wait_for_messages(self._next_batch - time.monotonic() if is_all_ready else _POLL_SECONDS)
             return
@@ -275,7 +276,7 @@ class MessageFeed:
         self._next_batch = time.monotonic() + _BATCH_INTERVAL_SECONDS
         await self._embedder.embed(self._partition, batch)
         await self._save(batch[-1].checkpoint)
-        # Messages leave the queue only now, so that a failed batch is retried.
+        # Dequeue messages last, so that a failed batch is retried.
         for _ in batch:
             queue.popleft()
 
@@ -284,7 +285,7 @@ class MessageFeed:
         self._saved_offset = checkpoint.offset
 
     async def _retry(self, attempt: Callable[[], Awaitable[_T]]) -> _T:
-        """Repeat an attempt for as long as it raises Unavailable. An error is not logged twice in a row."""
+        """Retry while `attempt` raises Unavailable, without logging the same error twice in a row."""
         last_error = ""
         while True:
             try:
@@ -300,7 +301,7 @@ class MessageFeed:
 
 
 async def race(*jobs: Awaitable[None]) -> None:
-    """Run jobs until one of them ends, and cancel the others. Unlike a task group, this raises an error unwrapped."""
+    """Run jobs until one finishes, then cancel the rest. Unlike in a task group, errors are not wrapped."""
     tasks = [asyncio.ensure_future(job) for job in jobs]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -1,4 +1,4 @@
-"""Embed the texts of memories in small steps, so that the work can be interrupted or stopped between steps."""
+"""Embed memories in small steps, so that the work can be interrupted or stopped."""
 
 from __future__ import annotations
 
@@ -60,10 +60,10 @@ class PointMaker:
     async def _embed_sub_batch(
         self, sub_batch: Sequence[ScopedText], removed_ids: set[str], between: Between | None
     ) -> list[Point] | None:
-        """Embed a part of a batch; if that fails, retry its texts one by one.
+        """Embed part of a batch. If that fails, retry its texts one by one.
 
-        Stop if all their memories are removed meanwhile. Returns None if the embedding budget runs out. A text that
-        fails alone is reported, and gets no point.
+        Stops if all the memories are removed meanwhile, and returns None if the embedding budget runs out. A text that
+        fails on its own is logged and skipped.
         """
         steps = encode_in_steps(self._embedder, [text.text for text in sub_batch])
         while (encodings := await self._run_step(steps)) is None:

@@ -1,8 +1,8 @@
-"""Fill an index for another embedding model from the log, and compare what both indexes find.
+"""Build an index for a new embedding model from the log, and compare it with the old one.
 
 1. The checkpoints are in the index, so an interrupted run continues where it stopped.
-2. Sample memories from the whole log are searched by their own texts in both indexes. Only facts that the new index was
-   filled with count, as others are written meanwhile.
+2. Memories sampled from the whole log are searched for by their own text in both indexes. Only facts already in the new
+   index are sampled, since writes continue meanwhile.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ from mnemolog.projections.vectors.memory_changes import changes
 from mnemolog.projections.views import keys
 
 _SAMPLES = 25
-"""The most memories that are sampled in each partition."""
+"""The maximum number of samples per partition."""
 _PAGE_FACTS = 250
 _TOP = 10
 
 
 class Index(NamedTuple):
-    """Vectors, and the model that made them."""
+    """A vector index and its model."""
 
     vectors: Vectors
     embedder: Embedder
 
 
 class _LoggedText(NamedTuple):
-    """The version of a memory's text that a fact has written. `key` is that of the memory's row."""
+    """A version of a memory's text in the log. `key` is the memory's row key."""
 
     key: str
     tenant: str
@@ -62,10 +62,9 @@ class _Sample(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class IndexComparison:
-    """How many of `asked` memories each index has among its first ten hits.
+    """How many of the `asked` memories each index returns in its top ten.
 
-    `found_before` is None if there is no old index to compare with. `alike` is the share of hits that both have in
-    common.
+    `found_before` is None if there is no old index. `alike` is the fraction of hits in common.
     """
 
     asked: int
@@ -79,7 +78,7 @@ class IndexComparison:
         return self.found >= (self.asked if self.found_before is None else self.found_before)
 
     def text(self) -> str:
-        """Return the result as a line for people."""
+        """Return a human-readable summary."""
         if self.found_before is None:
             return f"searched for {format_count(self.asked, 'memory')} by text: the new index finds {self.found}\n"
         return (
@@ -97,12 +96,12 @@ class Reindexer:
         self._store = store
         self._partitions = range(partitions)
         self._on_progress = on_progress
-        self._random = random.Random(seed)  # noqa: S311 -- it draws samples
+        self._random = random.Random(seed)  # noqa: S311 -- only for sampling
         self._filled = [0] * partitions
-        """By partition, the offset up to which `fill` has indexed."""
+        """The offset that `fill` has reached in each partition."""
 
     async def fill(self, index: Index) -> None:
-        """Index every partition up to the end that its views have now."""
+        """Index every partition up to its views' current offset."""
         indexers = [
             Indexer(self._log, self._store, *index, partition, partitions=len(self._partitions))
             for partition in self._partitions
@@ -121,7 +120,7 @@ class Reindexer:
             self._on_progress("fill", filled if filling else sum(ends), sum(ends))
 
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
-        """Search both indexes for sampled memories; return how many each finds, and how far their hits overlap."""
+        """Search both indexes for sampled memories, and return their hit counts and overlap."""
         samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
         new_finds = 0
         old_finds = 0
@@ -152,9 +151,9 @@ class Reindexer:
         return any(row is not None and row.get("content") == sample.text for row in rows)
 
     async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
-        """Return memories from the whole range that was indexed, whose texts have not changed since."""
+        """Sample unchanged memories from across the indexed range."""
         end = self._filled[partition]
-        # Cut the log at random offsets, and take the first text of each stretch.
+        # Split the log at random offsets, and take the first text in each range.
         drawn = set[_LoggedText]()
         starts = {0, *(self._random.randrange(end) for _ in range(_SAMPLES - 1) if end)}
         for start, stop in pairwise([*sorted(starts), end]):

@@ -1,1 +1,1 @@
-"""Search by words: the terms of texts, and which texts match a query best."""
+"""Keyword search: extract terms from texts, and rank the texts for a query."""

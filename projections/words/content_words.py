@@ -1,4 +1,4 @@
-"""Extract a text's content words, which show whether one text repeats another."""
+"""Extract content words, which are used to detect whether one text repeats another."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from mnemolog.projections.words.splitting import UNSPACED, find_runs, normalize_
 from mnemolog.projections.words.stop_words import is_stop_word
 
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
-"""Matches "66 66" or "1,250.50". It starts only at a run's first digit, or a long number would take quadratic time."""
+"""Matches "66 66" or "1,250.50". The lookbehind prevents quadratic time on long numbers."""
 _FIGURE = re.compile(r"[0-9]++(?:[.,:'][0-9]++)*+")
 """Matches "25", "2.5" or "10:30"."""
 _THOUSANDS_SEPARATOR = re.compile(r"[.,'](?=[0-9]{3}(?![0-9]))")
-"""Matches the comma of "1,250", but not that of "2,5"."""
+"""Matches the comma in "1,250", but not in "2,5"."""
 _SPACED_DIGITS = re.compile(r"(?<![0-9])[0-9]++(?:[ -][0-9]++)+")
 """Matches "555-0100" or "12 000"."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 """An English ending after at least three letters, so that "move", "moved" and "moving" all become "mov"."""
 _FULL_STOPS = "\u0589\u06d4\u0964\u0965\u0f0d\u104b\u1362\u17d4\u3002\uff01"
-"""Those of Armenian, Urdu, the scripts of India, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
+"""Full stops in Armenian, Urdu, Indic scripts, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
 _SENTENCE_END = re.compile(f"(?<=[.!?\u061f])\\s+|(?<=\uff1f)|[\n{_FULL_STOPS}]")
-"""Space after ".", "!" or "?", a line break, or another script's full stop. Question marks stay in their sentence."""
+"""Matches a space after ".", "!" or "?", a line break, or another script's full stop. Question marks are kept."""
 _SPACE = re.compile(r"\s")
 _SPELLING = re.compile(f'([{UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
-"""Captures either a run of a script without spaces, or a word as it is written, such as "ann@example.com"."""
+"""Captures either a run of an unspaced script, or a word as written, such as "ann@example.com"."""
 _FILLERS = (
     "user assistant memory noted yes no not now ok okay please thanks thank hi hello sure don doesn didn isn",
     "der die das den dem des ein eine einen einem einer und oder aber ich du er sie es wir ihr",  # codespell:ignore
@@ -36,14 +36,14 @@ _FILLERS = (
     "pas ne ce qui l j c n qu oui non utilisateur",
     "我的 你的 您的 我们 用户 的是 这个 一个 好的",
 )
-"""Words that prove no repetition, without accents: English, German, Spanish, French and Chinese."""
+"""Unaccented words too common to indicate repetition, in English, German, Spanish, French and Chinese."""
 _FILLER_WORDS = frozenset(" ".join(_FILLERS).split())
 
 
 def find_content_words(text: str) -> set[str]:
-    """Return a text's words without case, accents and English endings, except those that any sentence has.
+    """Return a text's words without case, accents or English suffixes, excluding very common words.
 
-    Scripts without spaces count in pairs of characters. A number in groups, such as `66 66`, also counts as a whole.
+    Unspaced scripts are split into character pairs. A grouped number such as `66 66` is also included whole.
     """
     plain = normalize_text(text)
     words = {re.sub(r"\D", "", number) for number in _DIGIT_GROUPS.findall(plain)}
@@ -56,12 +56,12 @@ def find_content_words(text: str) -> set[str]:
 
 
 def find_figures(text: str) -> set[str]:
-    """Return a text's numbers, also within words, in one spelling. Unlike content words, 2.5 and 25 differ."""
+    """Return a text's normalised numbers, including those inside words. Unlike in content words, 2.5 and 25 differ."""
     plain = normalize_text(text)
     figures = {re.sub(r"\D", "", number) for number in _SPACED_DIGITS.findall(plain)}
     for spelling in _FIGURE.findall(plain):
         whole, *fractions = re.split(r"\D", _THOUSANDS_SEPARATOR.sub("", spelling))
-        if len(fractions) > 1:  # A date, or a version.
+        if len(fractions) > 1:  # a date or version
             figures.update([whole, *fractions])
         else:
             # "2.50" becomes "2.5", and "10.0" becomes "10".
@@ -70,8 +70,8 @@ def find_figures(text: str) -> set[str]:
 
 
 def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
-    """Return the pairs of adjacent content words. Unspaced scripts are skipped, as they are counted in pairs anyway."""
-    # An unspaced run stays in the list as "", so that the words on either side of it make no pair.
+    """Return pairs of adjacent content words. Unspaced scripts are skipped, since they are already paired."""
+    # An unspaced run is kept as "", so that the words on either side are not paired.
     words = [
         _ENDING.sub("", word)
         for _, word in find_runs(normalize_text(sentence))
@@ -81,7 +81,7 @@ def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
 
 
 def spell_words(words: AbstractSet[str], text: str) -> list[str]:
-    """Return some of a text's content words as the text spells them, in its order. Overlapping pairs are joined."""
+    """Return these content words with the text's original spelling and order, joining overlapping pairs."""
     spellings: list[str] = []
     missing = set(words)
     for unspaced, word in dict.fromkeys(_SPELLING.findall(text)):
@@ -98,14 +98,14 @@ def spell_words(words: AbstractSet[str], text: str) -> list[str]:
 
 
 def _join_pairs(run: str, pairs: AbstractSet[str]) -> list[str]:
-    """Return the stretches of a run that consist of these pairs: AB, BC and EF in ABCDEF give ABC and EF."""
+    """Return the substrings covered by these pairs. For example, AB, BC and EF in ABCDEF give ABC and EF."""
     groups = groupby(range(max(1, len(run) - 1)), lambda start: normalize_text(run[start : start + 2]) in pairs)
     spans = [list(starts) for is_shared, starts in groups if is_shared]
     return [run[starts[0] : starts[-1] + 2] for starts in spans]
 
 
 def split_plain(text: str) -> list[str]:
-    """Return all words of a text without case and accents; of scripts without spaces, the characters."""
+    """Return all words without case or accents. Unspaced scripts are split into characters."""
     return [part for unspaced, word in find_runs(normalize_text(text)) for part in unspaced or [word]]
 
 
@@ -115,12 +115,12 @@ def split_sentences(text: str) -> list[str]:
 
 
 def cut_text(text: str, size: int) -> list[str]:
-    """Return a text in pieces of `size` to twice as many characters, which end with a sentence or else with a word."""
+    """Split a text into pieces of `size` to `2 * size` characters, preferably at sentence or word boundaries."""
     pieces = []
     start = 0
     while start < len(text):
         limits = start + size, start + 2 * size
-        # A rest that fits into one piece is not cut at a space.
+        # Do not split at a space if the remainder fits in one piece.
         border = _SENTENCE_END.search(text, *limits) or (len(text) > limits[1] and _SPACE.search(text, *limits))
         end = border.end() if border else limits[1]
         pieces.append(text[start:end])

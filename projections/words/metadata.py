@@ -1,7 +1,7 @@
-"""Find which of an owner's memories or messages meet a condition on their metadata, without reading them again.
+"""Evaluate metadata conditions on an owner's memories or messages without rereading them.
 
-The values of a key are collected when a condition first names the key. Each distinct value is then compared once per
-query, however many entries have it. Results are cached, so a repeated condition is evaluated only for new entries.
+A key's values are collected the first time a condition uses it. Each distinct value is then compared once per query.
+Results are cached, so a repeated condition is evaluated only for new entries.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from mnemolog.domain.values.conditions import AnyOf, Condition, value_at
 Mask = NDArray[np.bool_]
 
 _MAX_CACHE_ENTRIES = 8
-"""How many columns, and how many results of conditions, are cached. Callers choose both, so they need a bound."""
+"""The cache size for columns and for condition results. Callers control both, so they must be bounded."""
 _ABRIDGED_CHARACTERS = 500
 
 
 class _Column:
-    """The different values of a key, and for each entry the position of its value among them.
+    """A key's distinct values, and the index of each entry's value.
 
     For example, entries with the values "a", "b", "a" have `values` ["a", "b"] and `places` [0, 1, 0].
     """
@@ -37,14 +37,14 @@ class _Column:
         self.places = np.zeros(0, np.int32)
 
     def change(self, texts: Mapping[int, str | None], added_texts: Sequence[str | None]) -> None:
-        """Replace the values of some entries, by position, and add those of further ones."""
+        """Replace some entries' values by position, and append new entries."""
         place_by_text = {text: self._find_place(text) for text in dict.fromkeys(added_texts)}
         self.places = np.append(self.places, np.array([place_by_text[text] for text in added_texts], np.int32))
         for place, text in texts.items():
             self.places[place] = self._find_place(text)
 
     def _find_place(self, text: str | None) -> int:
-        """Return the position of an entry's value, adding it if new. Values are compared as JSON, as `True == 1`."""
+        """Return the index of an entry's value, adding it if new. Values are compared as JSON, because `True == 1`."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
         value = value_at(metadata, self._key)
         place = self._place_by_json.setdefault(canonical_json.text(value), len(self.values))
@@ -54,10 +54,10 @@ class _Column:
 
 
 class Metadata:
-    """The metadata of some entries, in their order, as the JSON texts that their rows have."""
+    """The metadata of a list of entries, stored as JSON strings."""
 
     def __init__(self, texts: Sequence[str | None]) -> None:
-        """Keep the texts; nothing is parsed yet."""
+        """Store the strings without parsing them."""
         self._texts = list(texts)
         self._columns: OrderedDict[str, _Column] = OrderedDict()
         self._masks: OrderedDict[str, Mask] = OrderedDict()
@@ -77,12 +77,12 @@ class Metadata:
         for column in self._columns.values():
             column.change(texts, added_texts)
 
-        # Appended entries leave a cached mask valid, only too short. Replaced ones do not.
+        # Appending leaves a cached mask valid but short. Replacing invalidates it.
         if texts:
             self._masks.clear()
 
     def match_condition(self, condition: Condition) -> Mask:
-        """Return for each entry whether its metadata meet a condition. The caller must not change the result."""
+        """Return a mask of the entries that match a condition. The caller must not modify it."""
         cache_key = repr(condition)  # The condition itself cannot be the key, because `True` equals 1.
         mask = self._masks.pop(cache_key, None)
         if mask is None:
@@ -118,14 +118,14 @@ class Metadata:
 
 
 def abridge_metadata(text: str | None) -> tuple[str | None, list[str]]:
-    """Return metadata without the longest values, if it is long, and the keys that were left out.
+    """Drop the longest values from large metadata, and return the result with the dropped keys.
 
-    Frameworks keep whole tool calls there, which no condition asks for.
+    Frameworks store entire tool calls in metadata, and conditions do not query them.
     """
     if text is None or len(text) <= _ABRIDGED_CHARACTERS:
         return text, []
 
-    # Keep the shortest items for as long as their total length fits.
+    # Keep the shortest items that fit.
     metadata = canonical_json.reread(text)
     lengths = {key: len(key) + len(canonical_json.text(value)) for key, value in metadata.items()}
     shortest_first = sorted(lengths, key=lengths.__getitem__)
@@ -134,7 +134,7 @@ def abridge_metadata(text: str | None) -> tuple[str | None, list[str]]:
 
 
 def names_any_key(condition: Condition, top_keys: Collection[str]) -> bool:
-    """Tell whether a condition may look at one of these keys of the metadata, or into its value."""
+    """Return whether a condition may read any of these top-level keys or their contents."""
     return any(
         any(names_any_key(option, top_keys) for option in test.options)
         if isinstance(test, AnyOf)

@@ -1,10 +1,10 @@
-"""Fold a text and split it into words, in one way for searches, phrases, echoes and word frequencies.
+"""Normalise text and split it into words, consistently for searches, phrases, echoes and word frequencies.
 
 1. Case, accents, optional marks (the vowels of Arabic and Hebrew) and invisible characters are ignored: `Müller` equals
-   `MULLER`. The digits of all scripts are equal.
-2. A word is a run of letters, digits and marks. The vowel signs of Hindi, Tamil or Thai are such marks.
-3. Scripts without spaces between words, or with endings written onto them (such as Chinese, Japanese, Thai and Korean),
-   are *unspaced*. A run of such a script stands apart from its neighbours, and each caller cuts it as it needs.
+   `MULLER`. Digits from all scripts are equivalent.
+2. A word is a run of letters, digits and marks, such as Hindi, Tamil or Thai vowel signs.
+3. Scripts without word spacing or with attached suffixes (such as Chinese, Japanese, Thai and Korean) are *unspaced*. A
+   run of such a script is separated from its neighbours, and callers split it as needed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from functools import cache
 from mnemolog.domain.text.normal_forms import SPACE, iterate_slices, normalize_unicode
 
 HAN = "\u3400-\u4dbf\u4e00-\u9fff"
-"""The Chinese characters, for a class in a regular expression."""
+"""Chinese characters, for use in a regex character class."""
 UNSPACED_RANGES = (
     (0x0E00, 0x0EFF),  # Thai, Lao
     (0x1000, 0x109F),  # Burmese
@@ -28,7 +28,7 @@ UNSPACED_RANGES = (
     (0xAC00, 0xD7AF),  # Korean
 )
 UNSPACED = "".join(f"{chr(first)}-{chr(last)}" for first, last in UNSPACED_RANGES)
-"""The same, for a class in a regular expression."""
+"""The same ranges, for a regex character class."""
 _UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
 _RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
 _ASCII_WORD = re.compile("[0-9A-Za-z]+")
@@ -51,7 +51,7 @@ _OTHER_DIGIT = re.compile(r"(?![0-9])\d")
 
 
 def normalize_text(text: str) -> str:
-    """Return a text without differences that are ignored in comparisons."""
+    """Normalise a text by removing the differences that comparisons ignore."""
     if not text.isascii():
         text = "".join(map(_fold_decomposed, iterate_slices(normalize_unicode("NFKD", text), SPACE)))
     return text.lower().replace("\0", " ")
@@ -63,17 +63,17 @@ def _fold_decomposed(text: str) -> str:
 
 
 def is_word_character(character: str) -> bool:
-    """Tell whether a character is a letter, a digit or a mark."""
+    """Return whether a character is a letter, a digit or a mark."""
     return character.isalnum() or unicodedata.category(character)[0] == "M"
 
 
 def is_unspaced(word: str) -> bool:
-    """Tell whether a word is of an unspaced script."""
+    """Return whether a word is in an unspaced script."""
     return _UNSPACED_CHARACTER.match(word) is not None
 
 
 def find_runs(folded_text: str) -> list[tuple[str, str]]:
-    """Return a pair for each run of an unspaced script, `(run, "")`, and for each other word, `("", word)`."""
+    """Return `(run, "")` for each run of an unspaced script, and `("", word)` for each other word."""
     if folded_text.isascii():
         return _ASCII_RUN.findall(folded_text)
     runs = []
@@ -90,13 +90,13 @@ def find_words(folded_text: str) -> list[str]:
 
 
 def extract_letters(text: str) -> str:
-    """Return a text's folded words with nothing between them."""
+    """Return a text's normalised words, concatenated."""
     return "".join(find_words(normalize_text(text)))
 
 
 @cache
 def _compile_run_pattern() -> re.Pattern[str]:
-    """Compile the pattern for runs and words. Python's class of word characters lacks marks, so they are listed."""
+    """Compile the pattern for runs and words. Python's word class excludes marks, so they are listed explicitly."""
     others = [character for codes in _RANGES_WITH_MARKS for character in map(chr, codes) if not character.isalnum()]
     marks = "".join(character for character in others if is_word_character(character) and not is_unspaced(character))
     signs = "".join(character for character in others if is_unspaced(character) and not is_word_character(character))
@@ -110,9 +110,9 @@ def fold_text(text: str) -> str:
 
 
 QUESTION_MARK = re.compile("[?\uff1f\u061f\u037e]|;(?<=[\u0386-\u03ce]{2};)")
-"""The Greek mark is typed as a semicolon, so one counts after a Greek word."""
+"""The Greek question mark is typed as a semicolon, so match that after a Greek word."""
 
 
 def has_question(text: str) -> bool:
-    """Tell whether a text has a question mark."""
+    """Return whether a text has a question mark."""
     return "?" in text or (not text.isascii() and QUESTION_MARK.search(text) is not None)

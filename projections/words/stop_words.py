@@ -1,4 +1,4 @@
-"""English and Chinese stop words. In other languages, only its frequency marks a word as unimportant."""
+"""English and Chinese stop words. Other languages rely on word frequency alone."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _PUNCTUATION = re.compile("[\\s.,;:!?()\\[\\]{}\"'`\u2018\u2019\u201c\u201d\u300
 
 
 def is_stop_word(word: str) -> bool:
-    """Tell whether a word is a stop word or only punctuation. Abbreviations such as `IT` and `US` are not."""
+    """Return whether a word is a stop word or only punctuation. Abbreviations such as `IT` and `US` are not."""
     if word.isalpha():  # Most words need no splitting.
         return word.lower() in _STOP_WORDS and not (len(word) > 1 and word.isupper())
     parts = [part for part in _PUNCTUATION.split(word) if part]
@@ -30,5 +30,5 @@ def is_stop_word(word: str) -> bool:
 
 
 def strip_chinese_stop_words(text: str) -> str:
-    """Replace Chinese stop words with spaces. They cannot be found by splitting at spaces."""
+    """Replace Chinese stop words with spaces, since splitting on whitespace cannot find them."""
     return text if text.isascii() else _CHINESE.sub(" ", text)

@@ -1,7 +1,7 @@
-"""Notice a backfill that relies on a CloudEvent's `time`, which is not stored.
+"""Detect backfills that rely on a CloudEvent's `time`, which is not stored.
 
-`created` is never filled from `time`: an SDK gives each retry a new one, which would make it another command, and
-`created` turns automatic learning off.
+`created` is never copied from `time`. SDKs set a new `time` on each retry, which would make it a different command, and
+setting `created` disables automatic learning.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _MAX_SENDERS = 100
 
 
 def is_undated_backfill(time: object, command: Command, arrival: int) -> bool:
-    """Tell whether an event's `time` is over an hour before its `arrival` (µs), while a part lacks `created`."""
+    """Return whether an event's `time` is over an hour before its `arrival` (µs) and a part has no `created`."""
     try:
         is_old = isinstance(time, str) and arrival - from_text(time.upper()) > _TOLERANCE
     except ValueError:
@@ -27,13 +27,13 @@ def is_undated_backfill(time: object, command: Command, arrival: int) -> bool:
 
 
 class BackfillWarnings:
-    """Gives one warning for each sender. Senders choose their own names, so only the first hundred get one."""
+    """Warns once per sender. Senders choose their own names, so only the first 100 are tracked."""
 
     def __init__(self) -> None:
         self._senders: set[tuple[str, str]] = set()
 
     def take(self, tenant: str, actor: str) -> str | None:
-        """Return the warning about a sender, unless it has been given."""
+        """Return the warning for a sender, or None if it was already issued."""
         if (tenant, actor) in self._senders or len(self._senders) >= _MAX_SENDERS:
             return None
         self._senders.add((tenant, actor))

@@ -1,10 +1,9 @@
-"""The inbox offsets that a log partition has received, so that no inbox record counts twice (ADR 0035).
+"""Track the inbox offsets that a log partition has received, so that no record is applied twice (ADR 0035).
 
-1. Routers forward the records of an inbox partition in order and without gaps. So a position also covers all earlier
+1. Routers forward the records of an inbox partition in order and without gaps, so a position also covers all earlier
    records.
-2. A recreated inbox reuses offsets, but with later timestamps. So a position covers no record with a later timestamp
-   than its own.
-3. A notice is a position without a timestamp. It stands for records whose commands arrived without a position.
+2. A recreated inbox reuses offsets with later timestamps, so a position never covers a record newer than itself.
+3. A notice is a position without a timestamp. It covers records whose commands arrived without a position.
 """
 
 from __future__ import annotations
@@ -20,13 +19,13 @@ POSITION_HEADER = "inbox-position"
 # `<inbox>/<partition>@<offset>@<time>`, such as `9f2c41d0/3@1207@1795004800123000`.
 _POSITION = re.compile(r"([0-9a-f]{8})/([0-9]{1,4})@([0-9]{1,19})@([0-9]{1,19})")
 _MAX_PARTITIONS = 4_096
-"""A cap on partition numbers: any producer may write the header, and all positions must fit into one record."""
+"""Limits partition numbers, because any producer can write the header and all positions must fit in one record."""
 _CLOCK_SKEW = 60 * SECOND
-"""How far the clock of the inbox's broker may be ahead of the commands' broker."""
+"""How far the inbox broker's clock may be ahead of the command broker's."""
 
 
 class InboxPosition(NamedTuple):
-    """The position of an inbox record. `inbox` identifies cluster and topic; `time` is in µs, and 0 in a notice."""
+    """An inbox record's position. `inbox` identifies the cluster and topic. `time` is in µs, or 0 for a notice."""
 
     inbox: str
     partition: int
@@ -34,12 +33,12 @@ class InboxPosition(NamedTuple):
     time: int = 0
 
     def __str__(self) -> str:
-        """Return the text for a header."""
+        """Format the position as a header value."""
         return f"{self.inbox}/{self.partition}@{self.offset}@{self.time}"
 
     @classmethod
     def parse(cls, text: str) -> Self | None:
-        """Parse a position; return None if the text is invalid."""
+        """Parse a position, or return None if it is invalid."""
         match = _POSITION.fullmatch(text)
         if match is None or int(match[2]) >= _MAX_PARTITIONS:
             return None
@@ -47,43 +46,43 @@ class InboxPosition(NamedTuple):
 
 
 class InboxPositions:
-    """The furthest position of each partition of the inbox."""
+    """The furthest position in each inbox partition."""
 
     def __init__(self, *texts: str) -> None:
-        """Parse the headers of control records. For each partition, the newest position wins."""
+        """Parse control record headers, keeping the newest position for each partition."""
         positions = filter(None, (InboxPosition.parse(word) for text in texts for word in text.split()))
         self._furthest = {position.partition: position for position in sort_by_age(positions)}
 
     def __str__(self) -> str:
-        """Return the text for the control record, which is empty without positions."""
+        """Format the positions for a control record, or return "" if there are none."""
         return " ".join(str(position) for _, position in sorted(self._furthest.items()))
 
     def find(self, inbox: str, partition: int) -> InboxPosition | None:
-        """Return the furthest position of a partition of this inbox."""
+        """Return the furthest position in an inbox partition."""
         furthest = self._furthest.get(partition)
         return furthest if furthest and furthest.inbox == inbox else None
 
     def includes(self, inbox: str) -> bool:
-        """Tell whether any record of this inbox has arrived."""
+        """Return whether any record has arrived from this inbox."""
         return any(position.inbox == inbox for position in self._furthest.values())
 
     def covers(self, position: InboxPosition) -> bool:
-        """Tell whether the record at this position has already arrived."""
+        """Return whether the record at this position has already arrived."""
         furthest = self.find(position.inbox, position.partition)
         return furthest is not None and position.offset <= furthest.offset and position.time <= furthest.time
 
     def advance(self, position: InboxPosition, arrived_at: int) -> None:
-        """Record the position of a command, to which the log gave the timestamp `arrived_at` (µs)."""
+        """Record a command's position. `arrived_at` is its log timestamp (µs)."""
         if self.covers(position):
             return
 
-        # A notice gets the command's timestamp. No position may lie far ahead, or it would cover future records.
+        # A notice gets the command's timestamp. Cap the time, or the position would cover future records.
         time = min(position.time or arrived_at, arrived_at + _CLOCK_SKEW)
-        # A broker's clock may go back, and the earlier records must stay covered.
+        # A broker's clock can go backwards, and earlier records must stay covered.
         furthest = self.find(position.inbox, position.partition)
         self._furthest[position.partition] = position._replace(time=max(time, furthest.time) if furthest else time)
 
 
 def sort_by_age(positions: Iterable[InboxPosition]) -> list[InboxPosition]:
-    """Return positions with the newest last."""
+    """Sort positions, oldest first."""
     return sorted(positions, key=lambda position: (position.time, position.offset))

@@ -1,8 +1,8 @@
-"""Select the rejected events of the inbox that an operator may correct and publish again.
+"""Select rejected inbox events that an operator can correct and republish.
 
-1. Only events of one tenant and source, and of the plain types, are selected.
-2. An event is selected if it was rejected for its form, and never for a signature, conflict or erasure.
-3. A reply that lacked nothing but its question follows that question, if that is selected.
+1. Only plain event types from one tenant and source are selected.
+2. Only malformed events are selected, never those rejected for a signature, conflict or erasure.
+3. A reply that was rejected only for a missing question is selected along with that question.
 """
 
 from __future__ import annotations
@@ -24,25 +24,25 @@ _ORPHANED = "of this sender in reply to a question that is missing or over a day
 
 
 class RepairSelection:
-    """Takes rejected records in the order of their partitions. `omitted` counts those left out, by cause."""
+    """Selects from rejected records, passed in partition order. `omitted` counts skipped records by cause."""
 
     def __init__(self, tenant: str, source: str) -> None:
-        """Select for one sender."""
+        """Select events from one tenant and source."""
         self._tenant = tenant
         self._source = source
-        self._arrivals: dict[str, int] = {}  # of the selected turns, by their ids
-        self._replies: dict[str, list[tuple[int, Event]]] = defaultdict(list)  # with their arrivals, by question
+        self._arrivals: dict[str, int] = {}  # arrival times of selected turns, by id
+        self._replies: dict[str, list[tuple[int, Event]]] = defaultdict(list)  # (arrival, reply) by question
         self.omitted = Counter[str]()
 
     def select(self, record: CommandRecord, reason: str) -> list[Event]:
-        """Return the events that this record adds. `reason` is that of its dead letter."""
+        """Return the events newly selected by this record. `reason` comes from its dead letter."""
         event = recover_event(record)
         if cause := self._explain_omission(event, reason):
             self.omitted[cause] += 1
             return []
 
         if reason == _NO_QUESTION:
-            # The question may still come, as from another partition.
+            # The question may come later, for example from another partition.
             data = event.get("data")
             question = str(data.get("question")) if isinstance(data, dict) else ""
             self._replies[question].append((record.time, event))
@@ -55,7 +55,7 @@ class RepairSelection:
         return [event, *self._release_replies(identifier)]
 
     def _release_replies(self, question: str) -> list[Event]:
-        """Return the replies that wait for a question, if that is selected."""
+        """Return the replies waiting for a question, if it has been selected."""
         if question not in self._arrivals:
             return []
 
@@ -66,7 +66,7 @@ class RepairSelection:
         return replies
 
     def _explain_omission(self, event: Event, reason: str) -> str:
-        """Return why an event is left out, or "" if it is not."""
+        """Return the reason for skipping an event, or "" to keep it."""
         if not event:
             return "unreadable"
 

@@ -9,12 +9,12 @@ from mnemolog.domain.aggregates.space import CreateSpace
 from mnemolog.domain.values.schema import Command
 
 OWN_SOURCE: Final = "mnemolog-publisher"
-"""The source that our own publishers send. Their keys count for the whole credential, as those of `Memory` do."""
+"""The source that mnemolog's publishers send. As with `Memory`, their keys are scoped to the credential."""
 _MAX_CREDENTIALS = 10_000
 
 
 def ignores_source(command: Command) -> bool:
-    """Tell whether all sources of a credential share one set of ids for this kind of command.
+    """Return whether this command's ids are shared by all of a credential's sources.
 
     A reply must find a question that was sent under another source. A space without a deduplication key is routed by
     its command id, so a retry under a new id would reach a sequencer that has never seen the first attempt.
@@ -29,7 +29,7 @@ class SecondSources:
 
     def __init__(self) -> None:
         self._first_sources: dict[tuple[str, str], int | None] = {}
-        """By credential, a hash of the first source, which can be long. None once a second source was reported."""
+        """The hash of each credential's first source (which can be long), or None once a second is reported."""
 
     def record(self, tenant: str, actor: str, source: str) -> bool:
         """Record a source, and return True if it is the credential's second."""

@@ -1,4 +1,4 @@
-"""Hashes by which an auditor can check a stream, even if some of its facts have been erased.
+"""Hashes that let an auditor verify a stream, even after some facts are erased.
 
 1. `commitment = SHA-256(value bytes)`. The value contains a salt, so an erased value cannot be guessed from the hash.
 2. `link = SHA-256("mnemolog/link/1" ‖ SHA-256(sealed) ‖ commitment)`; `sealed` are the length-prefixed header values.
@@ -20,26 +20,26 @@ def commitment(value: bytes) -> bytes:
 
 
 def link(sealed: Sequence[str], committed: bytes) -> bytes:
-    """Return a fact's link: the hash of its sealed header values, in their fixed order, and of its commitment."""
+    """Return a fact's link, which hashes its sealed header values (in order) and its commitment."""
     headers = hashlib.sha256(length_prefixed(sealed)).digest()
     return hashlib.sha256(b"mnemolog/link/1" + headers + committed).digest()
 
 
 def start(stream: str) -> bytes:
-    """Return the chain of a stream without facts."""
+    """Return the chain hash of an empty stream."""
     return hashlib.sha256(b"mnemolog/stream/1" + stream.encode()).digest()
 
 
 def extend(before: bytes, new: bytes) -> bytes:
-    """Return the chain after one more link."""
+    """Extend a chain hash with a link."""
     return hashlib.sha256(before + new).digest()
 
 
 def salt(secret: bytes, key: str) -> bytes:
-    """Return the salt of the fact with this key (`stream@version`), from its command's secret."""
+    """Derive a fact's salt from its key (`stream@version`) and its command's secret."""
     return hmac_sha256(secret, b"salt" + key.encode())
 
 
 def digest(salted: bytes, canonical_part: bytes) -> bytes:
-    """Return the salted hash of a command's part, against which a retry is compared."""
+    """Return the salted hash of a command part, used to recognise retries."""
     return hashlib.sha256(salted + canonical_part).digest()

@@ -1,9 +1,8 @@
-"""An incremental Merkle tree over links in the order of their ordinals, with the tree hash of RFC 6962 §2.1.
+"""An incremental Merkle tree of links in ordinal order, using the tree hash from RFC 6962 §2.1.
 
 1. A leaf is `SHA-256(0x00 ‖ link)`, a node `SHA-256(0x01 ‖ left ‖ right)`; n leaves are split at the largest power of
    two below n; the root of an empty tree is `SHA-256("")`.
-2. Only the roots of complete subtrees are kept, about log2(n) hashes. The root can be read at any size, and the tree
-   can then grow further.
+2. Only the roots of complete subtrees are kept, about log2(n) hashes. The root can be read between appends.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ class Tree:
     """An append-only Merkle tree."""
 
     def __init__(self) -> None:
-        """Start empty."""
+        """Create an empty tree."""
         self.size = 0
         self._subtree_roots: list[bytes] = []  # One root for each set bit of `size`, the largest subtree first.
 
@@ -32,7 +31,7 @@ class Tree:
         self.size += 1
 
     def root(self) -> bytes:
-        """Return the root of the leaves so far."""
+        """Return the current root hash."""
         if not self._subtree_roots:
             return hashlib.sha256(b"").digest()
         *left_roots, node = self._subtree_roots
@@ -42,7 +41,7 @@ class Tree:
 
 
 def root(links: Iterable[bytes]) -> bytes:
-    """Return the root of these links."""
+    """Return the root hash of these links."""
     tree = Tree()
     for link in links:
         tree.append(link)

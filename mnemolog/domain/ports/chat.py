@@ -9,11 +9,11 @@ from mnemolog.domain.values.errors import MnemologError
 
 
 class ModelFailure(MnemologError):
-    """The model is unreachable, broke off its response, or exceeded a limit. The message is safe to show and log."""
+    """The model is unreachable, interrupted its response, or exceeded a limit. The message is safe to show and log."""
 
 
 class ModelResponse(Protocol):
-    """A model's response, whose body is still to be read. The body never contains the model's API key."""
+    """A model's response, with an unread body. The body never contains the model's API key."""
 
     @property
     def status(self) -> int:
@@ -22,7 +22,7 @@ class ModelResponse(Protocol):
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """The headers that the caller may see, by their names in lower case."""
+        """The headers that the caller may see, with lowercase names."""
         ...
 
     def iterate_body(self) -> AsyncIterator[bytes]:
@@ -35,7 +35,7 @@ class ModelResponse(Protocol):
 
 
 class ChatModel(Protocol):
-    """An OpenAI-compatible model, with the URL and API key that the operator has configured."""
+    """An OpenAI-compatible model, using the URL and API key configured by the operator."""
 
     async def send(self, route: str, body: bytes | None) -> ModelResponse:
         """POST a body to a route such as `chat/completions`, or GET it if `body` is None. Raises ModelFailure."""

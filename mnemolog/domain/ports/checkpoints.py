@@ -1,7 +1,7 @@
-"""Check that a checkpoint belongs to a log. Snapshots, views and vector indexes are used only if their checkpoint does.
+"""Check that a checkpoint matches a log before its snapshot, views or vector index are used.
 
-An offset alone proves nothing: a restored log has the same facts at other offsets, and a log that has lost its end gets
-other facts at the same offsets. So the record before a checkpoint must have the checkpoint's position and command.
+The offset alone is not enough. A restored log has the same facts at different offsets, and a truncated log reuses
+offsets for new facts. The record before the checkpoint must therefore match its position and command.
 
 A checkpoint's `offset` is the next record to read in the fact topic. Its `position` is in the command topic: all
 commands before it are decided. Its `command` is a digest of the last command's id, or "" if that is unknown.
@@ -16,7 +16,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Log
 from mnemolog.domain.values.records import START, FactRecord, is_full_page
 
 _TAIL_OFFSETS = 8
-"""How many trailing offsets are searched first for the last record, which markers and aborted records may follow."""
+"""How many trailing offsets to search first for the last record. Markers and aborted records may follow it."""
 _PAGE_FACTS = 1_000
 _DIGEST_DIGITS = 16
 
@@ -27,7 +27,10 @@ def digest_command(identifier: str) -> str:
 
 
 def encode_last_command(checkpoint: Checkpoint) -> str:
-    """Encode a checkpoint's position and command. They are stored apart, so that 0.3.0 can read the checkpoint."""
+    """Encode a checkpoint's position and command.
+
+    These are stored separately, so that 0.3.0 can read the checkpoint.
+    """
     return f"{checkpoint.position} {checkpoint.command}"
 
 
@@ -38,7 +41,7 @@ def attach_command(checkpoint: Checkpoint, text: str) -> Checkpoint:
 
 
 def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) -> Checkpoint:
-    """Return the checkpoint after these records, of which there must be at least one."""
+    """Return the checkpoint after a non-empty list of records."""
     offset = records[-1].offset + 1
     last = next(filter(_has_position, reversed(records)), None)
     if last is None or last.completed < checkpoint.position:
@@ -47,17 +50,17 @@ def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) ->
 
 
 async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
-    """Return whether a checkpoint was made from the facts that a partition has now. Raises Unavailable."""
+    """Return whether a checkpoint matches a partition's current facts. Raises Unavailable."""
     if checkpoint.offset > await log.end(partition):
         return False
 
-    # The usual case: the record that gave the checkpoint its position is still there.
+    # Usually, the record that set the checkpoint's position still exists.
     last_record = await read_last_record(log, partition, checkpoint.offset, _has_position)
     if last_record is not None and last_record.completed >= checkpoint.position:
         has_same_command = checkpoint.command in {"", digest_command(last_record.headers["command"])}
         return last_record.completed == checkpoint.position and has_same_command
 
-    # That record is missing. Compaction explains this only if it has left a gap right before the checkpoint.
+    # That record is missing. Compaction can explain this only if there is a gap right before the checkpoint.
     if last_record is not None and last_record.offset == checkpoint.offset - 1:
         return False
     return checkpoint.position == START or await _was_replaced(log, partition, checkpoint)
@@ -66,10 +69,10 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
 async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether compaction may have removed the record before a checkpoint.
 
-    Only a later record causes that: an `Erased` fact, or the next control record.
+    That requires a later record: an `Erased` fact or the next control record.
     """
     start = checkpoint.offset
-    end = await log.end(partition)  # A folder's log may have replaced it just now.
+    end = await log.end(partition)  # An embedded log may have just replaced the record.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if next_record := next(filter(_has_position, page), None):
             try:
@@ -78,7 +81,7 @@ async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> boo
                 return True
 
             # The next record must continue from the checkpoint. If it is the first fact of a command that the
-            # checkpoint already covers, the log has the same facts at other offsets.
+            # checkpoint already covers, the log has the same facts at different offsets.
             starts_same_command = position == checkpoint.position and next_record.headers.get("index") == "0"
             is_same_epoch = position.epoch == checkpoint.position.epoch
             return is_same_epoch and position >= checkpoint.position and not starts_same_command
@@ -89,11 +92,11 @@ async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> boo
 async def read_last_record(
     log: Log, partition: int, below: int, is_wanted: Callable[[FactRecord], bool] = lambda _: True
 ) -> FactRecord | None:
-    """Return the last wanted record of the fact topic below an offset, searching backwards in growing steps."""
+    """Return the last matching record before an offset in the fact topic, searching backwards in growing steps."""
     window_size = _TAIL_OFFSETS
     last: FactRecord | None = None
     while last is None and below > 0:
-        # The log is read only forwards. So scan a window that ends at `below`, and then a larger one before it.
+        # The log can only be read forwards, so scan a window ending at `below`, then a larger one before it.
         start = window_start = max(below - window_size, 0)
         while start < below:
             limit = min(below - start, _PAGE_FACTS)
@@ -107,5 +110,5 @@ async def read_last_record(
 
 
 def _has_position(record: FactRecord) -> bool:
-    """Tell whether a record has a position in the command topic. A tombstone has none."""
+    """Return whether a record has a position in the command topic. A tombstone has none."""
     return record.value is not None

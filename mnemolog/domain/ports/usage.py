@@ -1,17 +1,17 @@
-"""The usage log: who read what, when and how often; which of its records are erased with other data.
+"""The usage log, which records who read what and when, and the rules for erasing its records.
 
-1. A record counts the reads of one tenant, actor, action and scope in one hour (UTC). During that hour it is written
-   again under the same key with higher counts; the last write wins.
-2. A key is one of our ids: it holds the time of the first read and the scope's slot, and no names.
-3. The text of a query is kept only if the deployment asks for it.
-4. Usage records are not facts: no decision depends on them, and a killed process may lose its last seconds.
-5. `OwnerErased` erases the records that name the owner, `PersonErasing` all that name the person. The records of a
-   session or space are erased with the last of its facts.
-6. A query may repeat a message or a memory in any words. So erasing a message or a memory erases the queries in its
-   owner's records; the counts stay. The fact does not name the owner, so the records are selected by the owner's slot.
-7. Only earlier reads are erased: a later read of the same names found nothing, and is recorded as such.
-8. The usage log also stores when each credential was last used, for reads, writes and rejected requests alike. These
-   entries name no person, and stay.
+1. A record counts the reads for one tenant, actor, action and scope in one UTC hour. It is rewritten under the same key
+   as the counts grow, and the last write wins.
+2. A key is a mnemolog id that contains the time of the first read and the scope's slot, but no names.
+3. Query text is stored only if the deployment enables it.
+4. Usage records are not facts. No decision depends on them, and a killed process may lose a few seconds of them.
+5. `OwnerErased` erases the owner's records, and `PersonErasing` erases the person's. A session's or space's records are
+   erased with its last fact.
+6. A query can paraphrase a message or memory, so erasing either also erases the queries in its owner's records, but not
+   the counts. The fact does not identify the owner, so records are selected by slot.
+7. Only earlier reads are erased. A later read for the same names is recorded as finding nothing.
+8. The usage log also stores each credential's last use, including writes and rejected requests. These entries contain
+   no personal names, and are never erased.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ Action = Literal["read", "list", "count", "search", "audit"]
 HOUR = 3_600 * SECOND
 _ID_CHARACTERS = 36
 _TURN_MICROSECONDS = 600 * SECOND
-"""How long after a message was stored a program may still search with its text, in µs."""
+"""How long (µs) after storing a message a program may still use its text as a query."""
 
 
 class UsageScope(NamedTuple):
@@ -54,7 +54,7 @@ class UsageScope(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageRecord:
-    """Reads of one kind within an hour: `first` and `last` in µs, the number of `calls`, and all results `found`."""
+    """One hour's reads of one kind: `first` and `last` times (µs), number of `calls`, and total results `found`."""
 
     key: str
     tenant: str
@@ -92,10 +92,10 @@ class LastUse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageFilter:
-    """A filter on usage records; None matches any. `since` ≤ `first` < `before`, in µs.
+    """A filter on usage records. None matches anything, and `since` ≤ `first` < `before` (µs).
 
-    `stream` is a stream's name or the id at its end. `queries_in`: only records that have queries, and whose scope is
-    in this slot. `spared`: leave out these people's records.
+    `stream` is a stream name or id. `queries_in` selects records in this slot that have queries. `spared` excludes
+    these people's records.
     """
 
     tenant: str | None = None
@@ -109,7 +109,7 @@ class UsageFilter:
     spared: frozenset[str] = frozenset()
 
     def fits(self, record: UsageRecord) -> bool:
-        """Tell whether a record matches."""
+        """Return whether a record matches."""
         scope = record.scope
         return (
             self.tenant in {None, record.tenant}
@@ -124,7 +124,7 @@ class UsageFilter:
         )
 
     def _fits_stream(self, stream: str) -> bool:
-        """Compare the ids at the ends of the streams' names, since either may be a bare id."""
+        """Compare only the trailing ids, since either name may be a bare id."""
         return self.stream is None or stream.rpartition("/")[-1] == self.stream.rpartition("/")[-1]
 
     def _fits_queries(self, record: UsageRecord) -> bool:
@@ -134,7 +134,7 @@ class UsageFilter:
 
     @property
     def slot(self) -> int | None:
-        """The only slot that such records can have; None if there may be several."""
+        """The slot of all matching records, or None if there may be several."""
         if self.queries_in is not None:
             return self.queries_in
         if self.tenant is not None and self.agent is not None and self.invoker is not None:
@@ -150,7 +150,7 @@ class Usage(Protocol):
         ...
 
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
-        """Return the newest `limit` records by the time of their first read, in ascending order."""
+        """Return the newest `limit` records, in ascending order of first read."""
         ...
 
     async def count(self, usage_filter: UsageFilter) -> int:
@@ -158,13 +158,13 @@ class Usage(Protocol):
         ...
 
     async def remove(self, *selections: UsageFilter) -> int:
-        """Permanently remove the records that match any filter (on a topic, by tombstones); return how many."""
+        """Permanently remove the records that match any filter, and return the count. Kafka uses tombstones."""
         ...
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Replace each record that matches any filter by `change(record)`; return how many records changed.
+        """Replace each record that matches any filter with `change(record)`, and return the number changed.
 
-        Redacted content is removed as permanently as by `remove`. An interruption loses no record.
+        As with `remove`, redaction is permanent. No records are lost if it is interrupted.
         """
         ...
 
@@ -173,7 +173,7 @@ class Usage(Protocol):
         ...
 
     async def uses(self) -> Sequence[LastUse]:
-        """Return when each credential was last used, once for each tenant that it was used for."""
+        """Return when each credential was last used for each tenant."""
         ...
 
     async def close(self) -> None:
@@ -191,7 +191,7 @@ def last_uses(uses: Iterable[LastUse]) -> Mapping[tuple[str, str], int]:
 
 
 def slot_of_scope(tenant: str, scope: UsageScope) -> int:
-    """Return the slot of a scope: that of its owner or stream, otherwise of the tenant."""
+    """Return the slot of a scope's owner or stream, or else of the tenant."""
     if scope.agent is not None and scope.invoker is not None:
         return slot_of(tenant, scope.agent, scope.invoker)
     stream_slot = None if scope.stream is None else _parse_final_slot(scope.stream)
@@ -244,7 +244,7 @@ _ERASING_RECORDS = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, Sp
 
 
 def find_erased_usage(record: FactRecord) -> UsageFilter | None:
-    """Return a filter for the usage records that must be erased because of a fact; None for most facts."""
+    """Return a filter for the usage records that a fact erases, or None if it erases none."""
     if record.value is None or record.headers.get("ce_type") not in _ERASING_RECORDS:
         return None
 
@@ -265,10 +265,10 @@ _ERASING_TEXTS = {MemoryDeleted.TYPE, MemoryErased.TYPE, MessageErased.TYPE}
 
 
 def find_erased_queries(record: FactRecord) -> UsageFilter | None:
-    """Return a filter for the usage records whose queries must be erased because of a fact; None for most facts.
+    """Return a filter for the usage records whose queries a fact erases, or None if it erases none.
 
-    Workers erase old data, or finish an erasure that a caller began. Their facts erase only queries as old as that
-    data; otherwise a retention policy would wipe out an active person's queries every night.
+    Workers erase old data or finish a caller's erasure, so their facts erase only queries as old as that data.
+    Otherwise, a retention policy would wipe an active user's queries every night.
     """
     if record.value is None or record.headers.get("ce_type") not in _ERASING_TEXTS:
         return None

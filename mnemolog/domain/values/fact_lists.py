@@ -1,8 +1,8 @@
-"""Secondary indexes on a partition: the offsets of the facts of each stream, slot, writer and tenant.
+"""Secondary indexes that list a partition's fact offsets by stream, slot, writer and tenant.
 
 1. Projectors store the lists next to the views, so that an audit query need not scan a whole partition.
-2. List names consist of ids, actors and tenants, never of a caller's text, so erasure can leave them alone. Erased
-   facts stay listed, because a receipt must be able to check whether the log still contains them.
+2. List names contain only ids, actors and tenants, so erasure can ignore them. Erased facts stay listed, because a
+   receipt must check whether the log still contains them.
 3. A list may therefore have more offsets than a list rebuilt from the compacted log, but never fewer.
 """
 
@@ -18,27 +18,27 @@ from mnemolog.domain.values.view_ops import Append
 
 
 def of_stream(tenant: str, identifier: str) -> str:
-    """Return the name of the list of a stream's facts and tombstones. `identifier` ends the stream's name."""
+    """Return the list name for a stream's facts and tombstones. `identifier` is the stream's id."""
     return f"stream/{tenant}/{identifier}"
 
 
 def of_slot(slot: int) -> str:
-    """Return the name of the list of a slot's facts and tombstones, of all tenants."""
+    """Return the list name for a slot's facts and tombstones, across all tenants."""
     return f"slot/{slot}"
 
 
 def of_tenant(tenant: str) -> str:
-    """Return the name of the list of a tenant's facts and tombstones."""
+    """Return the list name for a tenant's facts and tombstones."""
     return f"tenant/{tenant}"
 
 
 def of_writer(tenant: str, actor: str) -> str:
-    """Return the name of the list of an actor's facts about users' data."""
+    """Return the list name for an actor's facts about user data."""
     return f"writer/{tenant}/{actor}"
 
 
 def of_parents(tenant: str, slot: int) -> str:
-    """Return the name of the list of a slot's facts that may hide other streams: erasures of owners and spaces."""
+    """Return the list name for a slot's owner and space erasures, which can hide other streams."""
     return f"parents/{tenant}/{slot}"
 
 

@@ -1,7 +1,7 @@
-"""Compress an answer's `given` list inside the JSON of a command, a fact or a row, for storage in a folder.
+"""Compress an answer's `given` list within a command, fact or row, for storage in a folder.
 
-Twenty ids take as many bytes as a typical answer, and a folder stores them three times. No other field is compressed,
-so anybody can still grep the file for an erased text. The packed form is part of the file format and must not change.
+Twenty ids are as large as a typical answer, and a folder stores them three times. Other fields stay uncompressed, so
+that anyone can grep the file to confirm an erasure. The packed form is part of the file format and must not change.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import zlib
 
 _FIELD = b'"given":'
 _SENTINEL = b"\x01"
-"""JSON never has this byte, so no caller's text can look like a packed list."""
+"""This byte is invalid in JSON, so a caller's text can never look like a packed list."""
 _ENTRY = rb'\{"id":"[0-9a-f-]{36}","version":[0-9]+\}'
 # Input that is not JSON may contain the marker byte. That byte is packed too, so that any input round-trips.
 _PLAIN = re.compile(rb"%s(\[%s(?:,%s)++\]|%s)" % (_FIELD, _ENTRY, _ENTRY, _SENTINEL))

@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator[list[T]]:
-    """Yield batches whose total `measure` is at most `size`, in order. An oversized item is a batch of its own."""
+    """Yield batches in order, each with a total `measure` of at most `size`. An oversized item gets its own batch."""
     piece: list[T] = []
     used = 0
     for item in items:
@@ -25,5 +25,5 @@ def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator
 
 
 def take_within(items: Iterable[T], size: int, measure: Callable[[T], int]) -> list[T]:
-    """Return the first batch of `pack`: the leading items that fit into `size`, but at least one if there are any."""
+    """Return the first batch from `pack`, or an empty list if there are no items."""
     return next(pack(items, size, measure), [])

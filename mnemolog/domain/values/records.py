@@ -1,4 +1,4 @@
-"""The records on the topics, as text headers and bytes.
+"""Topic records, with string headers and byte values.
 
 `codec` converts commands, facts and outcomes to records and back.
 """
@@ -9,18 +9,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
-# The key of the control record, which says up to where commands are decided if no fact does.
+# The key of the control record, which stores the decided position when no fact shows it.
 CONTROL_KEY = "position"
 INBOX_HEADER = "inbox-positions"
-"""The control record's header that says up to which inbox offsets the partition has received commands."""
+"""The control record header with the inbox offsets that the partition has received."""
 UNREADABLE_HEADER = "\udcff"
 """The placeholder for a header name that is not UTF-8. No valid name decodes to this value."""
 CLOCK_HEADER = "clock"
-# Any producer may write a command's headers and key, so longer numbers than these are ignored.
+# Any producer can write a command's headers and key, so longer numbers are ignored.
 _CLOCK_DIGITS = 17
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20
-"""The byte count at which a log read stops, whatever its record limit: several times the size of a command."""
+"""The byte limit for a log read, regardless of its record limit. This is several times the maximum command size."""
 
 
 class Position(NamedTuple):
@@ -33,7 +33,7 @@ class Position(NamedTuple):
     offset: int
 
     def __str__(self) -> str:
-        """Return the text for the header `source`."""
+        """Format the position for the `source` header."""
         return f"{self.epoch}:{self.offset}"
 
     @property
@@ -43,7 +43,7 @@ class Position(NamedTuple):
 
     @classmethod
     def unpack(cls, packed: int) -> Self:
-        """Return the position whose `packed` is this number."""
+        """Convert a `packed` integer back to a position."""
         return cls(*divmod(packed, 1 << 40))
 
     @classmethod
@@ -58,7 +58,7 @@ START = Position(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class CommandRecord:
-    """A record of `memory.commands`. The log sets `offset` and `time` (µs); before it is appended, both are 0."""
+    """A `memory.commands` record. `offset` and `time` (µs) are 0 until the log sets them."""
 
     key: str
     headers: Mapping[str, str]
@@ -68,13 +68,13 @@ class CommandRecord:
 
     @property
     def clock(self) -> int | None:
-        """The machine's wall clock (µs), if the log recorded that it was behind `time`; otherwise None."""
+        """The wall clock time (µs) if the log recorded it as behind `time`, or else None."""
         text = self.headers.get(CLOCK_HEADER, "")
         return int(text) if text.isdecimal() and len(text) <= _CLOCK_DIGITS else None
 
 
 def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]:
-    """Return (slot, command id) for each record that has both; other producers may write records without them."""
+    """Return (slot, command id) for each record that has both. Other producers' records may lack them."""
     return [
         (int(record.key), record.headers["ce_id"])
         for record in records
@@ -98,7 +98,7 @@ class FactRecord:
 
     @property
     def completed(self) -> Position:
-        """The position up to which all commands are decided, according to this record; `START` for a tombstone."""
+        """The command position that this record shows as decided, or `START` for a tombstone."""
         if self.value is None:
             return START
         if self.key == CONTROL_KEY:
@@ -108,16 +108,16 @@ class FactRecord:
 
     @property
     def inbox_positions(self) -> str:
-        """The header with the inbox positions if this is a control record that has it; otherwise empty."""
+        """A control record's inbox positions header, or "" if there is none."""
         return self.headers.get(INBOX_HEADER, "") if self.key == CONTROL_KEY else ""
 
 
 def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
     """Return whether a record was sent to the fact topic by mistake. All readers skip such records.
 
-    A record with the key or the headers of a fact is never a stray, however corrupt the rest of it is.
+    A record with a fact's key or headers is never a stray, even if it is otherwise corrupt.
     """
-    # A fact's key is like `acme/memory/<id>@3`.
+    # A fact's key looks like `acme/memory/<id>@3`.
     stream, _, version = (key or b"").rpartition(b"@")
     if version.isdigit() and b"/" in stream:
         return False
@@ -161,7 +161,7 @@ def page_of(records: Iterable[_Record], limit: int) -> list[_Record]:
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """A record that could not be read: its position and the reason, but never its value."""
+    """The position of an unreadable record and the reason. The value is never included."""
 
     key: str
     reason: str
@@ -171,12 +171,12 @@ class DeadLetter:
 class Transaction:
     """Everything that one batch of commands writes. A log commits it atomically.
 
-    `position` is the first undecided command, and `last` is the id of the command before it. Both go into the control
-    record, which is written only if no `facts` show the position, or if the sequencer sets `control`. `tombstones` are
-    the keys of erased facts. `forget` names the commands that contained the erased data: the embedded log overwrites
-    them at once, and Kafka deletes them after the topic's retention time. The commands at the offsets in `discard` are
-    removed in the same way: they contain texts or names, but have no fact through which an erasure could find them.
-    `inbox_positions` go into the control record of a log that has an inbox.
+    `position` is the first undecided command, and `last` is the previous command's id. Both go in the control record,
+    which is written only if no fact shows the position or `control` is set. `tombstones` are the keys of erased facts.
+    `forget` lists the commands that contained erased data. The embedded log overwrites them immediately, and Kafka
+    deletes them after the retention time. `discard` lists the offsets of other commands to remove, which contain text
+    or names but have no fact for an erasure to find. `inbox_positions` goes in the control record if the log has an
+    inbox.
     """
 
     position: Position
@@ -192,6 +192,6 @@ class Transaction:
 
     @property
     def control_headers(self) -> dict[str, str]:
-        """The headers of the control record in a log that has an inbox."""
+        """The control record's headers, for a log with an inbox."""
         headers = {"position": str(self.position), "command": self.last}
         return headers | {INBOX_HEADER: self.inbox_positions} if self.inbox_positions else headers

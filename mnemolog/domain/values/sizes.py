@@ -1,4 +1,4 @@
-"""The limits in bytes. They stand apart from the other rules, because each hook loads them and must start quickly."""
+"""Size limits in bytes. These are separate from the other rules, so that hooks can import them quickly."""
 
 FACT_VALUE_LIMIT = 1 << 20
 COMMAND_LIMIT = 4 << 20

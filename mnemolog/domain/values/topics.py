@@ -1,10 +1,10 @@
-"""The topics and their settings. Topics are created from this list, and the documentation is generated from it.
+"""The topics and their settings, used to create topics and generate documentation.
 
-Settings have Kafka's names and values. They override a broker's defaults, which could lose data:
+Settings use Kafka's names and values, and override broker defaults that could lose data:
 
-1. `kept_by`: with other values, records are lost or misread. Workers refuse to use a topic that differs here.
+1. `kept_by` settings prevent records from being lost or misread. Workers refuse a topic with other values.
 2. The other `settings` ensure that erased data is physically deleted in time.
-3. `advised`: set when a topic is created, but a topic also works without them.
+3. `advised` settings are applied to new topics, but are optional.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Topic:
 
     @property
     def kept_by(self) -> Mapping[str, str]:
-        """The settings without which records are lost or have wrong timestamps."""
+        """The settings needed to prevent lost records or wrong timestamps."""
         return {name: value for name, value in self.settings.items() if name in _ESSENTIAL_SETTINGS}
 
 
