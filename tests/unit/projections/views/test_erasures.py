@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.codec import decode_command
+from mnemolog.domain.erasure.ranges import EraseRange, EraseTarget
 from mnemolog.domain.ports.queries import Filter, PageEnd
 from mnemolog.domain.ports.storage import Match
+from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.projections.projector import project
 from mnemolog.projections.queries import StoreQueries
@@ -121,6 +123,38 @@ def test_hidden_entities_are_indexed_by_time_until_they_are_erased() -> None:
             story.when(decode_command(record).command, by=ACTOR)
     assert index(story, keys.HIDDEN) == []
     assert [key for key in views(story).all_rows[0] if "/erasure/" not in key] == []
+
+
+def erase_space_in_ranges(story: Story, first_target: str | None = None) -> list[tuple[int, int]]:
+    """Erase a space with a long session. Return the number of event rows and of hidden rows after each command."""
+    space = story.when(create_space()).id("space")
+    session = story.when(create_session(space)).id("session")
+    for _ in range(6):
+        story.when(append_events(space, session))
+    story.when(erase("space", space))
+    if first_target:
+        story.when(EraseRange(target=EraseTarget(kind="session", id=session, limit=2)), by=ACTOR)
+
+    counts = []
+    while proposed := proposals(story.state, bytes, facts=2):
+        for record in proposed:
+            story.when(decode_command(record).command, by=ACTOR)
+            event_rows = [key for key in views(story).all_rows[0] if "/event/" in key]
+            counts.append((len(event_rows), len(index(story, keys.HIDDEN))))
+    return counts
+
+
+@pytest.mark.parametrize("first_target", [None, "session"])
+def test_a_long_session_of_an_erased_space_waits_until_its_last_event_is_gone(first_target: str | None) -> None:
+    counts = erase_space_in_ranges(given(), first_target)
+    assert all(hidden for events, hidden in counts if events)
+    assert counts[0][0] > 0
+    assert counts[-1] == (0, 0)
+
+
+def test_the_rules_of_0_10_0_erase_a_space_without_hiding_its_sessions() -> None:
+    story = given(rules=Rules(hidden_sessions=False))
+    assert any(events and not hidden for events, hidden in erase_space_in_ranges(story))
 
 
 def test_a_large_memory_and_a_large_event_wait_until_their_last_range(monkeypatch: pytest.MonkeyPatch) -> None:
