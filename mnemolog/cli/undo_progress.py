@@ -9,8 +9,7 @@ An *echo* is an answer that repeats what is undone. A *reversal* (`of`) is the u
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import pairwise
@@ -26,14 +25,6 @@ _MOST_PARTS = 10
 """Each part reads what the earlier ones have done, so more parts would be slower."""
 
 
-@contextmanager
-def show_waiting(step: str) -> Iterator[None]:
-    """Show on a terminal that a step of unknown length is running."""
-    with ProgressBar(terminal_only=True) as bar:
-        bar.update(step, 0, 0)
-        yield
-
-
 def apply_with_progress(
     memory: Memory, plan: UndoPlan, conditions: Mapping[str, Any], choices: Mapping[str, list[str]]
 ) -> Undone:
@@ -45,8 +36,7 @@ def apply_with_progress(
     part_size = max(_LEAST_PART_ANSWERS, math.ceil(len(times) / _MOST_PARTS))
     # The ids among the choices are checked against a whole plan, and a reversal has no parts.
     if conditions["user"] != SHARED or conditions["of"] or choices or len(times) <= part_size:
-        with show_waiting("applying"):
-            return plan.apply(**choices)
+        return plan.apply(**choices)
 
     bounds = [conditions.get("answers_since"), *times[part_size::part_size], conditions.get("answers_until")]
     parts: list[Undone] = []

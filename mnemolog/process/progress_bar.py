@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from types import TracebackType
 from typing import Self
@@ -28,28 +29,38 @@ class ProgressBar:
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
         self._progress = Progress(*columns, console=self._console, transient=True)
         self._tasks: dict[str, TaskID] = {}
+        self._lock = threading.Lock()
+        self._has_ended = False
         self._printed_at: dict[str, float] = {}
         self._silent_until = time.monotonic() + (0 if at_once else _REPORT_SECONDS)
 
     def __enter__(self) -> Self:
-        if self._console.is_terminal:
-            self._progress.start()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._console.is_terminal:
-            self._progress.stop()
+        with self._lock:
+            self._has_ended = True
+            if self._tasks:
+                self._progress.stop()
 
     def update(self, step: str, done: int, total: int) -> None:
         """Update a step's progress. A `total` of 0 means that the total is unknown."""
         if self._console.is_terminal:
-            if step not in self._tasks:
-                self._tasks[step] = self._progress.add_task(step)
-            self._progress.update(self._tasks[step], completed=done, total=total or None)
+            self._draw(step, done, total)
         elif not self._terminal_only:
             self._print_if_due(step, done, total)
+
+    def _draw(self, step: str, done: int, total: int) -> None:
+        with self._lock:
+            if self._has_ended:
+                return
+            if step not in self._tasks:
+                self._tasks[step] = self._progress.add_task(step)
+                # An empty display would hide the command line's own sign of activity, so it starts with the first step.
+                self._progress.start()
+            self._progress.update(self._tasks[step], completed=done, total=total or None)
 
     def _print_if_due(self, step: str, done: int, total: int) -> None:
         now = time.monotonic()
