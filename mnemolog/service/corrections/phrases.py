@@ -32,6 +32,7 @@ _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
 """A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
 """No layout lies between two letters, so a long text can be cut there."""
+_ASCII_SIGNS = bytes(code for code in range(128) if not chr(code).isalnum())
 _LEAST_JOINED_CHARACTERS = 4
 """Without its punctuation, a shorter phrase is in too many texts: "3.5" would be in "1357"."""
 
@@ -46,6 +47,7 @@ class Phrase:
 
         self._folded = _fold_case(text)
         self._readings = _list_readings(self._folded)
+        self._ascii_letters = _keep_ascii_letters(self._folded)
         self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
         self._plain_readings = {plain for plain in map(normalize_text, self._readings) if plain.strip()}
         self._joined = _join_words(text)
@@ -78,6 +80,9 @@ class Phrase:
 
     def _is_loosely_in(self, folded: str) -> bool:
         """Tell whether a case-folded text has the phrase once the layout of both is ignored."""
+        # Layout never changes a letter or a digit, so this rules out most texts at a fraction of the cost.
+        if self._ascii_letters not in _keep_ascii_letters(folded):
+            return False
         return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
 
 
@@ -87,14 +92,21 @@ def _fold_case(text: str) -> str:
     return folded.replace("i\u0307", "i").replace("\u0131", "i")
 
 
+def _keep_ascii_letters(text: str) -> bytes:
+    """Return a text's ASCII letters and digits, in order."""
+    return text.encode("ascii", "ignore").translate(None, _ASCII_SIGNS)
+
+
 def _list_readings(text: str) -> set[str]:
     """Return a text's readings without layout.
 
     A hyphen at the end of a line may belong to its word or only break it.
     """
-    parts = [_QUOTED_LINE.sub("", part) for part in iterate_slices(text, _WITHIN_WORD)]
-    mended = {"".join(_BROKEN_WORD.sub(hyphen, part) for part in parts) for hyphen in ("-", "")}
-    readings = map(_fold_layout, {text, *mended})
+    variants = {text}
+    if "\n" in text or "\r" in text:
+        parts = [_QUOTED_LINE.sub("", part) for part in iterate_slices(text, _WITHIN_WORD)]
+        variants |= {"".join(_BROKEN_WORD.sub(hyphen, part) for part in parts) for hyphen in ("-", "")}
+    readings = map(_fold_layout, variants)
     return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.
 
 
