@@ -1,10 +1,11 @@
 """The console shows a turn with its tool calls, and the context for a trial question, of which nothing is stored."""
 
 import json
+import re
 
 import pytest
 
-from mnemolog import Memory
+from mnemolog import Memory, SessionEvent
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
 from tests.support.files import find_files
@@ -172,3 +173,45 @@ def test_a_session_shows_its_name_and_each_event_as_of_the_selected_time(tab, me
     tab.see("sk-1")
     assert read_texts(tab, ".turn .chip")[0] == "shipped"
     assert json.loads(read_texts(tab, ".data")[0]) == first_body
+
+
+def test_a_long_session_is_loaded_in_pages(tab, memory):
+    watch = memory.session("watch", user="monitor")
+    for start in (0, 125):
+        watch.add_many({"type": "tick", "body": {"content": f"Tick {start + number}"}} for number in range(125))
+    watch.update(0, body={"content": "Corrected"})
+    watch.delete_event(249)
+
+    visit(tab, "person/monitor")
+    tab.click("watch")
+    tab.see("the latest 198 events, and 1 erased or expired")
+    assert read_texts(tab, "h1") == ["watch"]
+    assert read_texts(tab, ".bubble") == [f"Tick {number}" for number in range(51, 249)]
+
+    tab.click("Show earlier events")
+    tab.see("249 events, and 1 erased or expired")
+    assert read_texts(tab, ".bubble") == ["Corrected", *(f"Tick {number}" for number in range(1, 249))]
+    assert "Show earlier events" not in tab.text()
+    assert not [url for url in tab.asked() if "audit/history" in url]
+
+
+@pytest.mark.parametrize(("user", "place"), [("system", ""), ("chatty", "/assistant/talks")])
+def test_a_users_sessions_are_loaded_in_pages(tab, memory, user, place):
+    if place:
+        memory.add("Likes tea.", user=user)
+    with memory.publisher() as publisher:
+        events = [SessionEvent(user=user, session=f"run-{number}", type="tick") for number in range(105)]
+        receipts = [publisher.publish(event) for event in events]
+        publisher.outcomes(receipts)
+    memory.wait_visible(*receipts)
+
+    def list_names():
+        return re.findall(r"run-\d+", tab.text())
+
+    visit(tab, f"person/{user}{place}")
+    tab.see("100+")
+    assert list_names() == [f"run-{number}" for number in range(104, 4, -1)]
+    tab.click("Show older sessions", "button")
+    tab.see("run-0")
+    assert list_names() == [f"run-{number}" for number in range(104, -1, -1)]
+    assert "Show older sessions" not in tab.text()

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from mnemolog.domain.ports.queries import PageEnd
+
 
 class PersonListed(NamedTuple):
     """A user about whom there is data, and how much."""
@@ -49,6 +51,13 @@ class Participation(NamedTuple):
     name: str | None = None
     events: int | None = None
     """The number of all its events. Only the person's own named sessions have this, and a `name`."""
+
+
+class SessionPaging(NamedTuple):
+    """Selects a person's newest sessions, or the newest that are older than `before`."""
+
+    limit: int
+    before: PageEnd | None = None
 
 
 class CredentialOf(NamedTuple):

@@ -3,8 +3,9 @@
 import { request } from "../frame/api.js";
 import { h, renderRow, userText } from "../frame/dom.js";
 import { plural, shorten } from "../frame/format.js";
-import { renderLater } from "../frame/forms.js";
+import { createMoreButton, renderLater } from "../frame/forms.js";
 import { formatShownTime, hasRight, makeLink, route } from "../frame/frame.js";
+import { fetchPerson } from "../people/owner.js";
 import { linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
 const HITS = 30;
@@ -14,8 +15,12 @@ const LEAD = 60;
 export const selectSessions = (person) =>
   hasRight("auditor") ? person.sessions.filter(({ created }) => Date.parse(created) <= (route.at ?? Infinity)) : [];
 
-export function renderSessions(person) {
-  return selectSessions(person).map(({ id, created, own, owner, name, events }) =>
+/** Return a count that includes the loaded sessions, with a plus sign if there are older ones. */
+export const formatLoadedCount = (count, person) => `${count.toLocaleString("en")}${person.next ? "+" : ""}`;
+
+/** Return the rows of the loaded sessions, and a button that loads older ones and then calls `redraw`. */
+export function renderSessions(person, redraw) {
+  const rows = selectSessions(person).map(({ id, created, own, owner, name, events }) =>
     renderRow(
       created,
       name ? [userText(name), " ", h("span.chip", "session")] : ["Session of ", userText(own ? person.user : owner)],
@@ -23,13 +28,19 @@ export function renderSessions(person) {
       makeLink(["session", person.user, id]),
     ),
   );
+  async function loadOlder() {
+    const { sessions, next } = await fetchPerson(person.user, person.next);
+    Object.assign(person, { sessions: [...person.sessions, ...sessions], next });
+  }
+  const hasOlder = person.next && hasRight("auditor");
+  return hasOlder ? [...rows, h("li.older", createMoreButton("Show older sessions", loadOlder, redraw))] : rows;
 }
 
 /** Programs know a conversation by its name, so the name stands beside a first line. */
 const renderNameChip = ({ title, first_line: firstLine, name }) =>
   !title && firstLine && [" ", h("span.chip", userText(name))];
 
-export function renderConversations(owner, conversations) {
+export function renderConversations(owner, conversations, redraw) {
   if (route.q) return renderLater(() => searchMessages(owner, route.q));
   const rows = conversations
     .toSorted((a, b) => Date.parse(b.updated) - Date.parse(a.updated))
@@ -41,7 +52,7 @@ export function renderConversations(owner, conversations) {
         makeLink(["talk", owner.user, owner.agent, summary.name]),
       ),
     )
-    .concat(renderSessions(owner.person));
+    .concat(renderSessions(owner.person, redraw));
   return rows.length ? h("ul.memories", rows) : h("p.empty", "No conversations.");
 }
 

@@ -3,42 +3,77 @@
 import { request } from "../frame/api.js";
 import { $, fill, h, userText } from "../frame/dom.js";
 import { plural } from "../frame/format.js";
+import { createMoreButton } from "../frame/forms.js";
 import { makeLink, route, showPastBanner } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { renderMessages } from "./messages.js";
 
+const FACTS_PER_PAGE = 200;
+
 export async function showSession(user, id) {
   const address = location.hash;
-  const { entries: facts } = await request("audit/history", { query: { stream: id } });
+  const log = await loadNewest(id);
   if (location.hash !== address) return;
 
-  const entries = facts.filter(({ time }) => time !== null).map((entry) => ({ ...entry, at: Date.parse(entry.time) }));
-  const erasedFacts = facts.filter(({ erased, subject }) => erased && subject.startsWith("event/"));
-  const erasedCount = new Set(erasedFacts.map(({ subject }) => subject)).size;
   const title = h("h1");
   const summary = h("span.sub.small.num", { role: "status" });
+  const slider = h("div");
   const area = h("div.talk");
+  let entries = [];
 
   function draw() {
     const time = route.at ?? Infinity;
-    const { session, events } = foldSession(entries, time);
-    const count = events.filter(({ stored, deleted }) => stored <= time && !deleted).length;
+    const { session, events } = foldSession([...log.first, ...entries], time);
+    const count = plural(events.filter(({ stored, deleted }) => stored <= time && !deleted).length, "event");
+    const erasedCount = countErased(log.facts);
     fill(title, userText(session.named ? session.deduplication_key : session.description || "Session"));
-    fill(summary, plural(count, "event"), erasedCount > 0 && `, and ${erasedCount} erased or expired`);
-    fill(area, events.length ? renderMessages(events.map(toMessage)) : h("p.empty", "This session has no events."));
+    fill(summary, log.next ? `the latest ${count}` : count, erasedCount > 0 && `, and ${erasedCount} erased or expired`);
+    fill(
+      area,
+      log.next && h("p.older", createMoreButton("Show earlier events", () => loadEarlier(id, log), drawLoaded)),
+      renderMessages(events.map(toMessage)),
+      !events.length && !log.next && h("p.empty", "This session has no events."),
+    );
     showPastBanner();
   }
+  function drawLoaded() {
+    entries = addTimes(log.facts);
+    fill(slider, entries.length > 0 && createSlider(entries, draw));
+    draw();
+  }
   const userLink = h("a", { href: makeLink(["person", user]) }, userText(user));
-  fill(
-    $("main"),
-    h(
-      "div.head.ruled",
-      h("div.title", userLink, h("span.quiet", "/"), title, summary),
-      entries.length > 0 && createSlider(entries, draw),
-    ),
-    area,
+  fill($("main"), h("div.head.ruled", h("div.title", userLink, h("span.quiet", "/"), title, summary), slider), area);
+  drawLoaded();
+}
+
+const fetchChanges = (id, query) => request("audit/changes", { query: { stream: id, limit: FACTS_PER_PAGE, ...query } });
+
+/**
+ * Load a session's newest `facts`, oldest first. `next` is the cursor for earlier ones, and `first` has the session's
+ * creation, for the title. Every change to an event follows its append, so each loaded event is up to date.
+ */
+async function loadNewest(id) {
+  const { entries, next } = await fetchChanges(id);
+  // The history also has soft-deleted events, but no pages.
+  if (next === null) return { first: [], facts: (await request("audit/history", { query: { stream: id } })).entries };
+  const oldest = await fetchChanges(id, { after: "start", limit: 1 });
+  return { first: addTimes(oldest.entries), facts: entries.toReversed(), next };
+}
+
+async function loadEarlier(id, log) {
+  const { entries, next } = await fetchChanges(id, { before: log.next });
+  Object.assign(log, { facts: [...entries.toReversed(), ...log.facts], next });
+}
+
+const addTimes = (facts) =>
+  facts.filter(({ time }) => time !== null).map((entry) => ({ ...entry, at: Date.parse(entry.time) }));
+
+/** Count the events that these facts show as erased or expired. */
+function countErased(facts) {
+  const subjects = facts.flatMap(({ erased, took, expired, subject }) =>
+    expired ? Object.keys(expired) : erased || took ? [subject] : [],
   );
-  draw();
+  return new Set(subjects.filter((subject) => subject.startsWith("event/"))).size;
 }
 
 /** Return a session and its events at a time. Later events are included as first written, and are shown dimmed. */

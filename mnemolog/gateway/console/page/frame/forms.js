@@ -1,6 +1,6 @@
 /* Parts of dialogs and forms. A request that fails leaves the input as it is, with the reason beside it. */
 
-import { fill, h, userText } from "./dom.js";
+import { $, fill, h, showToast, userText } from "./dom.js";
 import { hooks, route, saveRoute } from "./frame.js";
 
 export const renderError = (error) => h("p.note.bad", { role: "alert" }, userText(error.message));
@@ -64,4 +64,24 @@ export function createSearch(label, onSearch) {
     onSearch();
   }
   return h("form.tools", { role: "search", onsubmit }, field, h("button", "Search"));
+}
+
+/** Create a button that loads another page and then redraws the list. After an error, the button can be used again. */
+export function createMoreButton(label, load, redraw) {
+  const button = h("button.little", { "data-more": true, onclick }, label);
+  async function onclick() {
+    button.disabled = true;
+    try {
+      await load();
+    } catch (error) {
+      showToast(error.message);
+      button.disabled = false;
+      return;
+    }
+    if (!button.isConnected) return;
+    redraw();
+    // Redrawing has replaced the button, so the keyboard focus moves to its successor.
+    ($("main").querySelector("[data-more]") ?? $("main")).focus({ preventScroll: true });
+  }
+  return button;
 }

@@ -4,10 +4,15 @@ import { ignoreMissing, readPages, request } from "../frame/api.js";
 import { hasRight, route } from "../frame/frame.js";
 
 export const personPath = (user) => `people/${encodeURIComponent(user)}`;
+const SESSIONS_PER_PAGE = 100;
+
+/** Return a person's overview with one page of sessions, newest first. `next` is the cursor for older ones. */
+export const fetchPerson = (user, after = null) =>
+  request(personPath(user), { query: { limit: SESSIONS_PER_PAGE, after } });
 
 /** Load an owner's present state; null if the person is unknown. The default agent is the one with the most data. */
 export async function loadOwner(user, agent) {
-  const person = await request(personPath(user)).catch(ignoreMissing);
+  const person = await fetchPerson(user).catch(ignoreMissing);
   if (!person) return null;
   agent ||= person.agents.toSorted((a, b) => b.memories + b.messages - a.memories - a.messages)[0]?.agent;
   const read = (path, more) => (agent ? readPages(path, { user, agent, ...more }) : []);

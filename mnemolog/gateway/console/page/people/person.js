@@ -1,6 +1,6 @@
 /* One person, as one agent knows them: memories, conversations, changes and reads. */
 
-import { renderConversations, renderSessions, selectSessions } from "../conversations/list.js";
+import { formatLoadedCount, renderConversations, renderSessions, selectSessions } from "../conversations/list.js";
 import { renderTrialButton } from "../conversations/trial.js";
 import { request } from "../frame/api.js";
 import { $, downloadJson, fill, h, renderRow, showToast, userText } from "../frame/dom.js";
@@ -36,7 +36,9 @@ export async function showPerson(user, agent, requestedTab) {
   const area = h("div");
   const title = renderTitle(owner, watchOwner(owner, cursor));
   if (!owner.agent) {
-    fill($("main"), h("div.head", title), renderSpaces(owner.person));
+    const drawSpaces = () => fill(area, renderSpaces(owner.person, drawSpaces));
+    fill($("main"), h("div.head", title), area);
+    drawSpaces();
     return;
   }
 
@@ -49,8 +51,10 @@ export async function showPerson(user, agent, requestedTab) {
       [
         "talks",
         "Conversations",
-        conversations.length + selectSessions(owner.person).length,
-        () => renderConversations(owner, conversations),
+        hasRight("auditor")
+          ? formatLoadedCount(conversations.length + selectSessions(owner.person).length, owner.person)
+          : conversations.length,
+        () => renderConversations(owner, conversations, draw),
       ],
       (retired.length || tab === "retired") && [
         "retired",
@@ -130,15 +134,17 @@ function renderTitle(owner, news) {
   );
 }
 
-function renderSpaces(person) {
+function renderSpaces(person, redraw) {
   const hasNamedSessions = ({ id }) => person.sessions.some(({ space, name }) => name && space === id);
   const nameSpace = (space) => space.description ?? (hasNamedSessions(space) ? "Named sessions" : space.id);
   const spaces = person.spaces.map((space) =>
     renderRow(space.created, userText(nameSpace(space)), "memory space"),
   );
+  const count = person.sessions.length;
+  const sessions = person.next ? `${formatLoadedCount(count, person)} sessions` : plural(count, "session");
   return [
-    h("p.part", `${plural(spaces.length, "memory space")}, ${plural(person.sessions.length, "session")}`),
-    h("ul.memories", spaces, renderSessions(person)),
+    h("p.part", `${plural(spaces.length, "memory space")}, ${sessions}`),
+    h("ul.memories", spaces, renderSessions(person, redraw)),
   ];
 }
 

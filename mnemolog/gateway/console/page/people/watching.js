@@ -5,7 +5,7 @@ import { $, h, userText } from "../frame/dom.js";
 import { followLog } from "../frame/feed.js";
 import { plural } from "../frame/format.js";
 import { hasRight, hooks, makeLink, showPane } from "../frame/frame.js";
-import { personPath } from "./owner.js";
+import { fetchPerson } from "./owner.js";
 
 const DEBOUNCE = 200;
 
@@ -38,7 +38,7 @@ export function watchOwner(owner, from) {
     timer;
   async function checkPerson() {
     try {
-      await request(personPath(owner.user));
+      await fetchPerson(owner.user);
     } catch (error) {
       if (error instanceof ApiError && error.status === 404 && note.isConnected) showUnknownPerson(owner.user);
       return;
