@@ -8,6 +8,7 @@ from mnemolog.projections.words.content_words import cut_text, find_content_word
 from mnemolog.projections.words.splitting import find_words, is_word_character
 from mnemolog.projections.words.terms import terms
 from mnemolog.recall.language.wording import split_words
+from mnemolog.service.corrections import phrases
 from mnemolog.service.corrections.phrases import Phrase
 
 pytestmark = pytest.mark.unit
@@ -63,3 +64,11 @@ def test_a_long_text_is_cut_after_a_sentence_or_else_a_word(text, pieces):
 )
 def test_a_text_resembles_a_phrase_if_it_differs_only_in_what_a_search_ignores(phrase, text, resembles):
     assert (Phrase(phrase).is_in(text), Phrase(phrase).resembles(text)) == (False, resembles)
+
+
+def test_a_phrase_compares_layout_only_if_the_letters_match(monkeypatch):
+    phrase = Phrase("Ann's locker-code is 4711")
+    assert phrase.is_in("> ANN\u2019S locker\u2010code\n>  is 47\u00ad11.")
+
+    monkeypatch.setattr(phrases, "_list_readings", None)
+    assert not phrase.is_in("Ann's locker-code is\n4712")
