@@ -23,7 +23,7 @@ from mnemolog.projections.messages import table as message_table
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.views.keys import find_searched_kind
 from mnemolog.projections.words import owners
-from mnemolog.projections.words.blocks import BlockShelf
+from mnemolog.projections.words.blocks import BlockStore
 
 _log = logging.getLogger(__name__)
 _GATHER_SECONDS = 1.0
@@ -101,7 +101,7 @@ class BlockKeeper:
     async def _make_block(self, partition: int, index: str, spans: Sequence[Span]) -> bool:
         is_memories = find_searched_kind(index) == "memories"
         make_fields = owners.make_block_fields if is_memories else message_table.make_block_fields
-        return await BlockShelf(self._store, partition, index).store_missing_block(make_fields, spans)
+        return await BlockStore(self._store, partition, index).store_missing_block(make_fields, spans)
 
 
 def _describe(error: Exception) -> str:

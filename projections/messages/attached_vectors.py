@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import AttachingStore, Embedder, Point, Scope
 from mnemolog.projections.messages.table import MessageTable, Places, select_top
 from mnemolog.projections.messages.vectors import Cosines, VectorQuery
 from mnemolog.projections.views import keys
-from mnemolog.projections.words.blocks import Block, BlockShelf
+from mnemolog.projections.words.blocks import Block, BlockStore
 
 _VECTOR = "vector"
 _TOKENS = "tokens"
@@ -86,7 +86,7 @@ class _Matrix:
         self._partition = partition
         self._tenant = scope.tenant
         self._table = table
-        self._shelf = BlockShelf(vectors.store, partition, keys.by_owner("messages", *scope))
+        self._block_store = BlockStore(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
         """The spans whose block of vectors is not yet loaded or written, each with its places."""
         self._looked_up = 0
@@ -112,7 +112,7 @@ class _Matrix:
         seal = self._vectors.seal
         spans = self._spans_without_block
         if spans and not self._looked_up:
-            async for span, fields in self._shelf.read(_BLOCK_NAME, seal):
+            async for span, fields in self._block_store.read(_BLOCK_NAME, seal):
                 if span in spans:
                     self._set_codes(spans.pop(span), fields["codes"], fields["scales"])
 
@@ -127,7 +127,7 @@ class _Matrix:
         for span in [span for span, positions in spans.items() if table.embedded[positions].all()]:
             positions = spans.pop(span)
             fields = {"codes": self._codes[positions], "scales": self._scales[positions]}
-            await self._shelf.write(_BLOCK_NAME, Block(span, fields), seal)
+            await self._block_store.write(_BLOCK_NAME, Block(span, fields), seal)
 
     async def compare(self, query: VectorQuery) -> Cosines:
         vectors = np.array(query.list_vectors(), np.float32)[:, None]

@@ -16,7 +16,7 @@ from mnemolog.projections.messages import table as message_table
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.views import keys
 from mnemolog.projections.words import blocks, owners
-from mnemolog.projections.words.blocks import BlockShelf
+from mnemolog.projections.words.blocks import BlockStore
 from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner
 from tests.support.waiting import until_async
@@ -134,7 +134,7 @@ def test_only_owners_with_many_settled_rows_get_blocks(runner, views):
         await views.make_blocks()
         assert [await views.list_sizes(index) for index in (ANN, MEMORIES, BOB)] == [[200, 200], [64], []]
         assert sum(map(len, views.made)) == 464, "no row is split twice"
-        stored, _ = await BlockShelf(views.store, 0, MEMORIES).load_words(list_ids)
+        stored, _ = await BlockStore(views.store, 0, MEMORIES).load_words(list_ids)
         assert len(stored[0].fields["memories"]) == 64
 
     runner.run(scenario())
@@ -146,7 +146,7 @@ def test_a_reader_makes_missing_blocks_and_stores_none(runner, views):
         await views.make_blocks()
         await views.apply([Drop(ids.pop(0))])
         ids += await views.add(ANN, 70)
-        stored, newest = await BlockShelf(views.store, 0, ANN).load_words(list_ids)
+        stored, newest = await BlockStore(views.store, 0, ANN).load_words(list_ids)
         assert [key for block in stored for key in block.fields["ids"]] + [key for _, key, _ in newest] == ids
         assert ["terms" in block.fields for block in stored] == [False, True, False], "what is stored is not made again"
         assert await views.list_sizes(ANN) == [99]
@@ -236,7 +236,7 @@ def test_guarantee_7_a_block_that_is_made_during_an_erasure_is_made_again(runner
             await views.apply([Drop(ids[0])])
             erased.set()
             await views.wait_for_queue()
-        assert [block.fields["ids"] async for block in BlockShelf(views.store, 0, ANN).read("words")] == [ids[1:100]]
+        assert [block.fields["ids"] async for block in BlockStore(views.store, 0, ANN).read("words")] == [ids[1:100]]
 
     runner.run(scenario())
 
@@ -314,7 +314,7 @@ def test_after_any_changes_a_reader_splits_only_few_rows(runner, views, seed):
                 ids = {key: None for key in ids if key not in dropped}
                 keeper.request(0)
             await views.wait_for_queue()
-        loaded, newest = await BlockShelf(views.store, 0, MEMORIES).load_words(list_ids)
+        loaded, newest = await BlockStore(views.store, 0, MEMORIES).load_words(list_ids)
         stored = [memory["id"] for block in loaded for memory in block.fields.get("memories", ())]
         loose = [key for block in loaded for key in block.fields.get("ids", ())] + [key for _, key, _ in newest]
         assert sorted(stored + loose) == sorted(ids)

@@ -284,7 +284,7 @@ class _Tracker(Generic[_Row]):
         calls = [tracked for call, tracked in self._current if note.get("of") in (None, hash_call_key(call.key))]
         # An overtaken attempt cannot report that a call has not run, because the other attempt may be running it.
         is_last_mover = read_attempt(row) == read_attempt(self._last_move)
-        held = [*filter(_awaits_result, calls)] if is_last_mover else []
+        awaiting = [*filter(_awaits_result, calls)] if is_last_mover else []
 
         match note.get("event"):
             case "start" | "stop" as event:
@@ -294,10 +294,10 @@ class _Tracker(Generic[_Row]):
                 for tracked in calls:
                     tracked.other_holders += 1
             # Calls without ids share a key. They run in order, so "wait" applies to the first and "skip" to the last.
-            case "wait" if held:
-                held[0].apply("wait")
-            case "skip" if held:
-                held[-1].apply("skip")
+            case "wait" if awaiting:
+                awaiting[0].apply("wait")
+            case "skip" if awaiting:
+                awaiting[-1].apply("skip")
             case _:
                 pass
 

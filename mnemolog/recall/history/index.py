@@ -25,7 +25,7 @@ from mnemolog.projections.owner_paging import match_fields
 from mnemolog.projections.vectors.message_indexer import AWAITED_MESSAGES, EmbeddingRequest, MessageIndexing
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
-from mnemolog.projections.words.blocks import BLOCK_ROWS, BlockShelf, Entry
+from mnemolog.projections.words.blocks import BLOCK_ROWS, BlockStore, Entry
 from mnemolog.recall.history.logs import LogFinder
 from mnemolog.recall.history.probes import Probes
 from mnemolog.recall.history.recent_queries import RecentQueries
@@ -49,7 +49,7 @@ class MessageIndex:
         self._partition = partition
         self.scope = scope
         self._index = keys.by_owner("messages", *scope)
-        self._shelf = BlockShelf(store, partition, self._index)
+        self._block_store = BlockStore(store, partition, self._index)
         self._lock = asyncio.Lock()
         self._hidden_below = 0
         """While the owner is being erased, rows below this ordinal are hidden. Otherwise 0."""
@@ -166,7 +166,7 @@ class MessageIndex:
     async def _load(self) -> None:
         """Fill the empty table. While an erasure hides some of the owner's messages, stored blocks are not used."""
         self._hidden_below = hidden_below = await self._read_hidden_below()
-        blocks, newest = await self._shelf.load_words(
+        blocks, newest = await self._block_store.load_words(
             lambda rows: make_block_fields([row for row in rows if row["ordinal"] >= hidden_below]),
             stored=not hidden_below,
         )

@@ -18,7 +18,7 @@ class LiveWords:
     """
 
     def __init__(self) -> None:
-        self._held = ""  # text that has arrived, but cannot be shown yet
+        self._buffer = ""  # text that has arrived, but cannot be shown yet
         self._separator = ""  # a blank line before the next text, once a reply has been shown
         self._breaks = MessageBreaks()
         self._has_begun = False
@@ -32,26 +32,26 @@ class LiveWords:
     def add(self, chunk: Any) -> list[str]:
         """Add a chunk, and return any text that can now be shown."""
         piece = self._breaks.separate(chunk, read_piece(chunk))
-        self._held += piece
+        self._buffer += piece
         if not self._has_begun:
             self._skip_reasoning(piece)
-        if not self._has_begun or not self._held or "\ud800" <= self._held[-1] <= "\udbff":
+        if not self._has_begun or not self._buffer or "\ud800" <= self._buffer[-1] <= "\udbff":
             return []
 
-        words, self._held = join_pieces([self._held]), ""
+        words, self._buffer = join_pieces([self._buffer]), ""
         return self._separate(words)
 
     def skip_reply(self) -> None:
         """Treat the current reply as already shown, because it repeats an earlier one."""
-        self._held, self._has_begun = "", True
+        self._buffer, self._has_begun = "", True
 
     def end(self, stored_text: str) -> list[str]:
         """Return the part of the stored reply that has not been shown yet, which is all of it if no chunk had text."""
-        rest = join_pieces([self._held]) if self._has_begun else stored_text
+        rest = join_pieces([self._buffer]) if self._has_begun else stored_text
         pieces = self._separate(rest) if rest else []
         if self._has_begun or rest:
             self._separator = "\n\n"
-        self._held, self._has_begun, self._is_in_reasoning = "", False, False
+        self._buffer, self._has_begun, self._is_in_reasoning = "", False, False
         self._breaks = MessageBreaks()
         return pieces
 
@@ -64,10 +64,10 @@ class LiveWords:
         if self._is_in_reasoning and ">" not in piece:  # Reading the block again for each piece would be quadratic.
             return
 
-        reasoning, speech = split_leading_reasoning(self._held)
-        self._is_in_reasoning = bool(reasoning) and not speech and not self._held.rstrip().endswith(">")
+        reasoning, speech = split_leading_reasoning(self._buffer)
+        self._is_in_reasoning = bool(reasoning) and not speech and not self._buffer.rstrip().endswith(">")
 
         start = speech.lstrip()
         may_become_tag = start.startswith("<") and len(start) < _LONGEST_TAG
         if start and not may_become_tag:
-            self._held, self._has_begun = speech, True
+            self._buffer, self._has_begun = speech, True
