@@ -1,1 +1,1 @@
-"""Generators for documents. They are not part of the product."""
+"""Documentation generators, which are not part of the product."""

@@ -1,6 +1,6 @@
-"""The reference of the adapters for agent frameworks, from their docstrings and the contract suite of a turn.
+"""Generate the agent framework adapter reference from docstrings and the turn contract tests.
 
-The sources are parsed instead of imported, so that the page can be made without the frameworks.
+The sources are parsed instead of imported, so the frameworks do not need to be installed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _ADAPTERS: tuple[tuple[str, str, list[str]], ...] = (
     ("strands.py", "MnemologMemoryStore", ["search"]),
     ("anthropic.py", "AsyncMnemologMemoryTool", []),
 )
-"""Each adapter's file and class, and the methods that say more than the framework's own documentation."""
+"""Each adapter's file and class, and the methods whose docstrings add to the framework's documentation."""
 
 _INTRODUCTION = """\
 # Adapters
@@ -35,7 +35,7 @@ Each behaviour is tested against the real framework, using a scripted model.
 
 
 def render_page() -> str:
-    """Return the page: what a turn does everywhere, what two adapters share, and then each adapter."""
+    """Return the page, which covers turn behaviour, shared prompt rules and each adapter."""
     shared = _parse("_prompts.py")
     _, _, rules = (ast.get_docstring(shared) or "").partition("\n\n")
 

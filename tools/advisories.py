@@ -1,6 +1,6 @@
-"""Ask OSV (https://osv.dev) whether the pinned versions of our dependencies have known vulnerabilities.
+"""Check our pinned dependencies for known vulnerabilities with OSV (https://osv.dev).
 
-Without a network nothing is checked, and a line says so: `make check` must work offline.
+Without a network, this prints a notice and succeeds, because `make check` must work offline.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ def pins(constraints: str) -> Sequence[tuple[str, str]]:
 
 
 def find_advisories(packages: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
-    """Return the ids of advisories by `name version`, for those that have any.
+    """Return advisory ids for each affected package, keyed by `name version`.
 
-    Raises httpx.HTTPError, and ValueError if something else answers, such as a captive portal.
+    Raises httpx.HTTPError, or ValueError for an unexpected response, such as from a captive portal.
     """
     queries = [{"package": {"name": name, "ecosystem": "PyPI"}, "version": version} for name, version in packages]
     answer = httpx.post(f"{service}/v1/querybatch", json={"queries": queries}, timeout=_TIMEOUT_SECONDS)

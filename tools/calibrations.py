@@ -1,6 +1,6 @@
 """Store the built-in models' calibrations: `python -m tools.calibrations`.
 
-Run it after changing the examples, their fitting, or a built-in model. It downloads the multilingual model.
+Run this after changing the examples, the fitting code or a built-in model. It downloads the multilingual model.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tools.small_talk_centres import MODELS
 
 
 def main() -> None:
-    """Write a file for each model, and one with the wording of secrets."""
+    """Write a calibration file for each model, and one for the wording of secrets."""
     WORDING_FILE.write_text(json.dumps(fit_wording()) + "\n", encoding="utf-8")
     with tempfile.TemporaryDirectory() as folder:
         for name in MODELS:

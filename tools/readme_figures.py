@@ -1,4 +1,4 @@
-"""Write the README's figures from the tables of the manual, so that each figure has one source."""
+"""Copy the README's figures from the manual's tables, so that each figure has one source."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def read_figure(page: Path, row: str, column: str) -> float:
 
 
 def _find_row(page: Path, row: str, column: str) -> dict[str, str]:
-    """Return a row's cells by their headings, from the first table that also has this column. Raises ValueError."""
+    """Return a row's cells by heading, from the first table with this row and column. Raises ValueError."""
     for table in re.findall(r"(?:^\|.*\n)+", page.read_text("utf-8"), re.MULTILINE):
         head, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in table.splitlines())
         for cells in rows:

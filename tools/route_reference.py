@@ -1,4 +1,4 @@
-"""Generate the page of all routes, with a line for each. Their fields are left to a server's `/docs`."""
+"""Generate the route reference, with one line per route. Fields are documented in the server's `/docs`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FIRST_TITLES = ("Memories", "Conversations", "People", "Audit")
 
 
 def render_page() -> str:
-    """Return the page, with the routes grouped by their subjects."""
+    """Return the page, with routes grouped by topic."""
     from mnemolog.gateway.app import operations
 
     sections: dict[str, list[str]] = defaultdict(list, {title: [] for title in _FIRST_TITLES})
@@ -45,6 +45,6 @@ def render_page() -> str:
 
 
 def _find_sdk_title(path: str) -> str | None:
-    if path.startswith("/v1/admin/"):  # Retention and erasures have no other routes, so everybody uses these.
+    if path.startswith("/v1/admin/"):  # These are the only routes for retention and erasures, so everyone uses them.
         return None
     return next((title for prefix, title in _SDK_TITLES.items() if path.startswith(prefix)), None)

@@ -1,4 +1,4 @@
-"""Generate the page of all settings, with a table for each kind of reader."""
+"""Generate the settings reference, with one table per audience."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ _AFTER_SERVER = (
 
 
 def render_page() -> str:
-    """Return the page. A setting that no other group has is listed for servers and commands."""
+    """Return the page. Settings in no other group are listed under servers and commands."""
     introduction, _, table = reference().partition("## All settings\n\n")
     heading, rule, *rows = table.splitlines()
     row_of = {row.split("`")[1].removeprefix(PREFIX).lower(): row for row in rows}

@@ -1,4 +1,4 @@
-"""Store the built-in models' centres of small talk: `python -m tools.small_talk_centres`.
+"""Store the built-in models' small talk centroids: `python -m tools.small_talk_centres`.
 
 Run it after changing the English greetings or thanks, or a built-in model. It downloads the multilingual model.
 """
@@ -28,12 +28,12 @@ _DECIMALS = 4
 
 
 def hash_inputs(model: model_hub.BuiltinModel) -> str:
-    """Return a digest of all that a model's centres depend on, so that a test needs no model to see them stale."""
+    """Hash the inputs of a model's centres, so that a test can detect stale ones without the model."""
     return hashlib.sha256(json.dumps([_PHRASES, dict(model.digests)], sort_keys=True).encode()).hexdigest()
 
 
 def compute_centres(embedder: Embedder) -> NDArray[np.float64]:
-    """Return the normalised mean vector of the greetings, and that of the thanks."""
+    """Return the normalised mean vectors of the greetings and the thanks."""
     sums = np.array([np.sum(embedder.embed(phrases), axis=0) for phrases in _PHRASES], np.float64)
     centres: NDArray[np.float64] = sums / np.linalg.norm(sums, axis=1, keepdims=True)
     return centres

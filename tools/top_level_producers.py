@@ -1,6 +1,6 @@
-"""`from producers import Publisher`: the earlier name of `mnemolog.producers`, which still works.
+"""Keep `from producers import Publisher` working as an alias for `mnemolog.producers`.
 
-The modules are the same objects under both names, so that an error that one raises can be caught with the other.
+Both names refer to the same module objects, so exceptions can be caught under either name.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
-from mnemolog.producers import *  # noqa: F403 -- whatever it offers, now and later
-from mnemolog.producers import __all__ as __all__  # noqa: PLC0414 -- offered as well
+from mnemolog.producers import *  # noqa: F403 -- re-export everything
+from mnemolog.producers import __all__ as __all__  # noqa: PLC0414 -- also re-exported
 
 __path__: list[str] = []  # makes this module a package
 
 
 class _AliasFinder(MetaPathFinder, Loader):
-    """Finds `producers.errors` as `mnemolog.producers.errors`, and so on."""
+    """Resolves `producers.*` to `mnemolog.producers.*`."""
 
     def find_spec(self, fullname: str, path: object = None, target: object = None) -> ModuleSpec | None:
         del path, target

@@ -1,6 +1,6 @@
-"""Render the manual's table of what a turn does through each entry point, from the contract suite and its drivers.
+"""Render the manual's table of turn behaviour per entry point, from the contract tests and their drivers.
 
-The sources are parsed instead of imported, so that the documents can be made without the frameworks.
+The sources are parsed instead of imported, so the frameworks do not need to be installed.
 """
 
 from __future__ import annotations

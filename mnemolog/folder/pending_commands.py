@@ -1,11 +1,11 @@
-"""Queue commands for the thread that decides them: users' commands first, then proposals of workers.
+"""Queue commands for the log thread, prioritising users' commands over workers' proposals.
 
-Callers wait in their own event loops. `settle` and `fail_callers` answer them from the deciding thread.
+Callers wait in their own event loops, and `settle` and `fail_callers` answer them from the log thread.
 
-1. A round takes all waiting commands and some proposals. While users write, it takes only a few proposals, so that
-   users do not wait long, but always some, so that due work is done.
-2. Callers who were answered together send their next commands together, and a large round costs little more than a
-   small one. So after a round of several commands, the next one waits a moment for more.
+1. A round takes all waiting commands and some proposals. While users are writing, it takes only a few proposals to keep
+   latency low, but always some, so that background work progresses.
+2. Callers answered together tend to send their next commands together, and a large round costs little more than a small
+   one. After a round of several commands, the next round therefore waits briefly for more.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord
 
 Settled = tuple[asyncio.AbstractEventLoop, "asyncio.Future[Any]", object]
-"""An event loop, a future on it, and the future's result. An Unavailable is set as the exception instead."""
+"""An event loop, a future and its result. An Unavailable result is set as the future's exception."""
 
 
 class PendingCommand(NamedTuple):
@@ -37,7 +37,7 @@ class PendingCommand(NamedTuple):
 
 
 def fail_callers(commands: Iterable[PendingCommand], reason: str) -> None:
-    """Raise Unavailable with this text for all these callers."""
+    """Fail these callers with Unavailable."""
     futures = (
         (command.loop, future)
         for command in commands
@@ -53,7 +53,7 @@ def settle(settlements: Iterable[Settled]) -> None:
     for settlement in settlements:
         by_loop.setdefault(settlement[0], []).append(settlement)
     for loop, loop_settlements in by_loop.items():
-        # If the loop has ended, nobody waits there.
+        # If the loop is closed, nobody is waiting.
         with suppress(RuntimeError):
             loop.call_soon_threadsafe(_resolve_futures, loop_settlements)
 
@@ -69,10 +69,10 @@ def _resolve_futures(settlements: Iterable[Settled]) -> None:
 
 
 class PendingCallers:
-    """The callers whose commands are in the log and have no outcome yet."""
+    """Callers whose commands are logged but have no outcome yet."""
 
     def __init__(self) -> None:
-        """Nobody waits yet."""
+        """Create an empty registry."""
         self._waiting: dict[str, deque[PendingCommand]] = {}  # by command id
 
     def add(self, commands: Iterable[PendingCommand]) -> None:
@@ -81,14 +81,13 @@ class PendingCallers:
             self._waiting.setdefault(command.record.headers["ce_id"], deque()).append(command)
 
     def answer(self, outcomes: Iterable[OutcomeRecord]) -> None:
-        """Pass outcomes, in the order of the log, to the callers."""
+        """Deliver outcomes, which must be in log order, to their callers."""
         settlements: list[Settled] = []
         for record in outcomes:
             waiting = self._waiting.get(record.key)
             if waiting is None:
                 continue
-            # The same command id may wait twice, with two bodies. Outcomes come in the order of the log, one for each
-            # command.
+            # Two different commands with the same id may be waiting. Each gets its own outcome, in log order.
             command = waiting.popleft()
             settlements.append((command.loop, command.outcome, decode_outcome(record)))
             if not waiting:
@@ -96,7 +95,7 @@ class PendingCallers:
         settle(settlements)
 
     def fail_all(self, reason: str) -> None:
-        """Raise Unavailable with this text for all callers."""
+        """Fail all callers with Unavailable."""
         for waiting in self._waiting.values():
             fail_callers(waiting, reason)
         self._waiting.clear()
@@ -104,18 +103,18 @@ class PendingCallers:
 
 _BATCH_COMMANDS = 500
 _PROPOSALS_ALONE, BESIDE = 50, 3
-"""Proposals per round, without and with active writers. With 15 instead of 3, users waited three times as long."""
+"""Proposals per round when idle and when users are writing. Using 15 instead of 3 tripled write latency."""
 _WRITING_SECONDS = 1.0
-"""Seconds after a user's last command during which users count as writing."""
-# Rule 2: after a round of at least this many commands, the next one waits for more, in pauses of this length.
+"""How long after a user's last command users still count as writing."""
+# Rule 2: after a round with this many commands, wait for more in pauses of this length.
 _CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
 
 class PendingQueue:
-    """The queue of commands and proposals for the log's thread: many producers, one consumer."""
+    """A multi-producer, single-consumer queue of commands and proposals for the log thread."""
 
     def __init__(self) -> None:
-        """Start empty."""
+        """Create an empty queue."""
         self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
         self._proposals: deque[PendingCommand] = deque()
         self._expected_commands = 0  # the size of the last round, if it was large enough for rule 2
@@ -157,14 +156,14 @@ class PendingQueue:
         return batch + [self._proposals.popleft() for _ in range(min(proposal_limit, len(self._proposals)))]
 
     def _wait_for_more(self) -> None:
-        # Pause while commands keep arriving, until there are as many as in the last round. One is taken already.
+        # Wait while commands keep arriving, up to the size of the last round. One has already been taken.
         previous_count = 0
         while previous_count < (queued_count := 1 + self._commands.qsize()) < self._expected_commands:
             previous_count = queued_count
             time.sleep(_PAUSE_SECONDS)
 
     def take_all(self) -> Iterator[PendingCommand]:
-        """Remove and yield all commands and proposals, while other threads may add more."""
+        """Remove and yield all commands and proposals. Other threads may add more meanwhile."""
         while not self._commands.empty():
             if (command := self._commands.get_nowait()) is not None:
                 yield command
@@ -173,6 +172,6 @@ class PendingQueue:
 
 
 def _add_command(batch: list[PendingCommand], command: PendingCommand | None) -> None:
-    """Add a command; None only wakes the thread."""
+    """Add a command, ignoring the None used to wake the thread."""
     if command is not None:
         batch.append(command)

@@ -1,4 +1,4 @@
-"""Receipts of erasures in a folder, for its server and for programs."""
+"""Erasure receipts for a folder, used by its server and by programs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mnemolog.domain.values.schema import Json
 
 
 class LazyReceipts:
-    """Makes its `Receipts` on first use: most programs need none, and their imports would slow every opening."""
+    """Creates `Receipts` on first use, because most programs never need it and its imports are slow."""
 
     def __init__(self, make: Callable[[], Receipts]) -> None:
         self._make = make
@@ -20,9 +20,9 @@ class LazyReceipts:
         return self._make()
 
     async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
-        """Return the number of remaining rows, the remains in each place, and the places that could not be read."""
+        """Return the number of remaining rows, the traces in each location, and the unreadable locations."""
         return await self._receipts.find_remains(tenant, identifier)
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the erasure receipt for an id; None if nothing with that id was erased."""
+        """Return the erasure receipt for an id, or None if nothing with that id was erased."""
         return await self._receipts.receipt(tenant, identifier)

@@ -1,7 +1,7 @@
-"""The timeout of a write in a folder. Its clock stands still while the database is rewritten.
+"""A write timeout for folders, which is paused while the database is rewritten.
 
-A rewrite blocks all writes, for a time that grows with the file. The log is healthy meanwhile, so a write should wait
-for it, and not fail.
+A rewrite blocks all writes for a time proportional to the file size. The log is still healthy, so writes should wait
+instead of failing.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
 _MIN_CHECK_SECONDS = 0.05
-"""Keeps a write whose time was almost up from polling the stopped clock without a delay."""
+"""Prevents busy polling when a write is paused just before its deadline."""
 
 
 class WriteTimeout:
-    """Limits how long callers wait for the log. The log's thread calls `suspend`, and any event loop `enforce`."""
+    """Limits how long callers wait for the log. The log thread calls `suspend`, and event loops call `enforce`."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -27,7 +27,7 @@ class WriteTimeout:
 
     @contextmanager
     def suspend(self) -> Iterator[None]:
-        """Stop the clock of all present and future writes until the block ends."""
+        """Pause the timeouts of all current and future writes during the block."""
         with self._lock:
             self._suspended_at = suspended_at = time.monotonic()
         try:

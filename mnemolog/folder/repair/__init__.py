@@ -1,1 +1,1 @@
-"""Copy the readable data of a damaged data folder into a new folder. `folder.py` has the steps."""
+"""Copy the readable data from a damaged data folder to a new one. See `folder.py` for the steps."""

@@ -1,7 +1,7 @@
-"""Name the values of a record from a damaged database.
+"""Map the values of a damaged database's records to column names.
 
-A page that is cut off from its tree does not name its table, so the table is inferred from the number of values. Each
-class has the columns in their stored order. The values are unchecked: they may be damaged, or from another table.
+An orphaned page does not identify its table, so the table is inferred from the number of values. Each class lists the
+columns in stored order. The values are not validated, and may be damaged or from another table.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def name_row(values: tuple[object, ...]) -> tuple[object, ...] | None:
 def name_entry(values: tuple[object, ...]) -> tuple[object, ...] | None:
     """Return the named columns of a record without a rowid, or None if no table or index fits.
 
-    Where an index and a table have the same width, only the index has a number as its second value.
+    If an index and a table have the same width, only the index has a number as its second value.
     """
     is_index = len(values) > 1 and isinstance(values[1], int)
     tables = (FactKeyColumns, UsageTimeColumns) if is_index else (ViewMetaColumns, LastUseColumns, UsageColumns)

@@ -1,7 +1,7 @@
 """Read the records of a damaged SQLite database from its bytes (https://sqlite.org/fileformat.html).
 
-SQLite itself stops at the first damaged page, and writes to the folder even to read. Its recovery extension is not part
-of Python. This reader only follows each page's list of cells and skips free pages, so it never sees a deleted row.
+SQLite stops at the first damaged page and writes to the folder even when reading, and Python lacks its recovery
+extension. This reader follows each page's cell list and skips free pages, so it never sees deleted rows.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ _PAGE_SIZES = {1 << power for power in range(9, 16)}  # 512 to 32,768 bytes
 _FILE_HEADER_BYTES, _WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 100, 32, 24
 _BIG_ENDIAN_WAL = b"\x37\x7f\x06\x83"
 _INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF = 2, 5, 10, 13
-"""The types of b-tree pages, as in the first byte of a page's header."""
+"""B-tree page types, from the first byte of the page header."""
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
-"""The size of an integer by its serial type, the number that describes a column in a record's header."""
+"""Integer sizes by serial type, the code that describes a column in a record header."""
 _CONSTANTS = {0: None, 8: 0, 9: 1}
-"""The serial types that are themselves the value, and take no bytes."""
+"""Serial types that encode the value itself, and take no bytes."""
 _FIRST_BLOB_TYPE = 12
-"""From here on, even serial types are blobs and odd ones are texts, of `(type - 12) // 2` bytes."""
-_MORE_BYTES = 0x80  # the bit that is set in each byte of a varint but the last
+"""From this value, even serial types are blobs and odd ones are text, of `(type - 12) // 2` bytes."""
+_MORE_BYTES = 0x80  # set in every varint byte except the last
 _UNREADABLE = (ValueError, IndexError, struct.error)
 SCHEMA = "sqlite_master"
 
 
 class Record(NamedTuple):
-    """A table row with its rowid. `rowid` is None for an entry of an index or of a WITHOUT ROWID table."""
+    """A table row. `rowid` is None for an index entry or a WITHOUT ROWID table."""
 
     rowid: int | None
     values: tuple[Any, ...]
@@ -48,7 +48,7 @@ class FileDamage:
 
 
 class PageFile:
-    """The pages of a database, each in the newest version that its write-ahead log has committed."""
+    """A database's pages, including the latest committed versions from its write-ahead log."""
 
     def __init__(self, database: BinaryIO, log: BinaryIO) -> None:
         self._database = database
@@ -60,7 +60,7 @@ class PageFile:
         self.page_bytes = size if header.startswith(_MAGIC) and size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
         self.page_count = math.ceil(database.seek(0, os.SEEK_END) / self.page_bytes)
         self._frames: dict[int, int | None] = {}
-        """By page number, where its newest version starts in the write-ahead log; None if that version is damaged."""
+        """The WAL offset of each page's latest version, or None if that version is damaged."""
         self._index_log()
 
     def read(self, number: int) -> bytes:
@@ -77,9 +77,9 @@ class PageFile:
         return page
 
     def _index_log(self) -> None:
-        """Index the committed WAL frames. SQLite drops all frames after a damaged one; here only its page is lost.
+        """Index the committed WAL frames. Unlike in SQLite, a damaged frame loses only its own page.
 
-        The byte ranges that are used:
+        These byte ranges are used:
 
         - WAL header: magic 0:4, salts 16:24, checksum 24:32.
         - Frame: page number 0:4, page count 4:8 (0 unless it commits), salts 8:16, checksum 16:24, then the page.
@@ -106,7 +106,7 @@ class PageFile:
         for start in starts:
             frame = _read_at(self._log, start, frame_bytes).ljust(frame_bytes, b"\0")
             number, pages_after_commit = struct.unpack_from(">II", frame)
-            if frame[8:16] != salts:  # left from before the log restarted, unless a commit follows
+            if frame[8:16] != salts:  # left over from before the WAL restarted, unless a commit follows
                 damaged += 1
                 follows_gap = True
                 continue
@@ -129,14 +129,14 @@ class PageFile:
 
 
 class RecordReader:
-    """Reads every tree of a database, and then the pages that damage has cut off from their trees."""
+    """Reads every tree in a database, followed by pages orphaned by damage."""
 
     def __init__(self, file: PageFile) -> None:
         self._file = file
         self._visited: set[int] = set()
 
     def read(self, tables: Collection[str]) -> Iterator[Record]:
-        """Yield the records of these tables and indexes, and those of pages whose table is not known any more."""
+        """Yield the records from these tables and indexes, and from pages whose table is unknown."""
         schema = list(self._read_tree(1, SCHEMA, with_records=True))
         for record in schema:
             match record.values:
@@ -189,27 +189,27 @@ class RecordReader:
             trunk = int.from_bytes(header[32:36]) if header.startswith(_MAGIC) else 0
             while trunk and trunk not in self._visited:
                 page = self._file.read(trunk)
-                # A trunk page of the free list has the next trunk's number, a count, and that many free pages' numbers.
+                # A freelist trunk page contains the next trunk's number, a count, and that many free page numbers.
                 next_trunk, count = struct.unpack_from(">II", page)
                 self._visited.update((trunk, *struct.unpack_from(f">{count}I", page, 8)))
                 trunk = next_trunk
 
 
 class _TreePage:
-    """A page of a b-tree. The constructor raises ValueError or struct.error for any other page."""
+    """A b-tree page. The constructor raises ValueError or struct.error for any other page."""
 
     def __init__(self, file: PageFile, number: int) -> None:
         self._file = file
         self._page = file.read(number)
         self._header = _FILE_HEADER_BYTES if number == 1 else 0  # where the page's own header starts
 
-        # That header has the page's type in byte 0, and its number of cells in bytes 3 and 4.
+        # The header has the page type in byte 0, and the cell count in bytes 3 and 4.
         self._kind, count = struct.unpack_from(">BxxH", self._page, self._header)
         if self._kind not in {_INDEX_INTERIOR, _TABLE_INTERIOR, _INDEX_LEAF, _TABLE_LEAF}:
             message = f"page {number} is not part of a tree"
             raise ValueError(message)
 
-        # The cells' offsets follow the header, which an interior page extends by its rightmost child's number.
+        # Cell offsets follow the header, which on interior pages also includes the rightmost child's number.
         self._is_leaf = self._kind in {_INDEX_LEAF, _TABLE_LEAF}
         self._cells = struct.unpack_from(f">{count}H", self._page, self._header + (8 if self._is_leaf else 12))
 
@@ -221,7 +221,7 @@ class _TreePage:
 
     def read_records(self) -> Iterator[Record | None]:
         """Yield each cell's record, or None for a damaged cell."""
-        # A table's interior cells have no records. An index's do, after the 4 bytes of the child's page number.
+        # Interior cells have records only in indexes, where they follow the 4-byte child page number.
         for start in self._cells if self._kind != _TABLE_INTERIOR else ():
             try:
                 yield self._read_cell(start if self._is_leaf else start + 4)
@@ -308,7 +308,7 @@ def _compute_checksum(data: bytes, previous_checksum: bytes, order: str) -> byte
 
 
 def _read_at(file: BinaryIO, start: int, size: int) -> bytes:
-    """Read up to `size` bytes at `start`; return empty bytes on a read error."""
+    """Read up to `size` bytes at `start`, or return empty bytes on a read error."""
     try:
         file.seek(start)
         return file.read(size)

@@ -1,4 +1,4 @@
-"""Any number of programs on one data folder.
+"""Share one data folder between any number of programs.
 
 The log has one writer. The process with the sequencing lock is the *holder*: it runs the service, and serves the
 others, its *guests*, through a local channel. A guest that loses its holder takes the lock or finds the next holder,

@@ -1,10 +1,9 @@
-"""Keep overdue text out of prompts while a folder catches up on a retention sweep that it missed.
+"""Keep expired text out of prompts while a folder catches up on a missed retention sweep.
 
-1. During that sweep, the holder does not run a call of `PROMPT_SOURCES`, but replies with the status `SWEEPING`. Its
-   `retry_after` is what remains of `WAIT_SECONDS` since the folder was opened.
-2. The caller does the waiting, by sending the call again. So the wait survives a change of the holder, and never delays
-   the holder's exit.
-3. At its deadline, a program logs a warning and sets `Call.accepts_overdue`. A hook does without a context.
+1. During the sweep, the holder answers calls in `PROMPT_SOURCES` with the `SWEEPING` status instead of running them.
+   `retry_after` is the time left until `WAIT_SECONDS` after the folder was opened.
+2. The caller waits by retrying, so the wait survives a change of holder and never delays the holder's exit.
+3. At its deadline, a program logs a warning and sets `Call.accepts_overdue`, and a hook continues without context.
 """
 
 from __future__ import annotations
@@ -29,19 +28,19 @@ PROMPT_SOURCES = frozenset(
 SWEEPING = HTTPStatus.TOO_EARLY
 WAIT_SECONDS = 30.0
 CLOSING_SECONDS = 2.0
-"""How long a program that closes the folder lets the sweep go on. A server stops at once."""
+"""How long a closing program lets the sweep continue. A server stops immediately."""
 POLL_SECONDS = 0.05
 
 
 class SweepWait:
-    """A caller's deadline for the sweep. It starts with the first reply that says `SWEEPING`."""
+    """A caller's deadline for the sweep, starting from the first `SWEEPING` reply."""
 
     def __init__(self, timeout_seconds: float) -> None:
         self._timeout_seconds = min(timeout_seconds, WAIT_SECONDS)
         self._deadline: float | None = None
 
     def should_retry(self, reply: HolderReply) -> bool:
-        """Return whether the call was put off, and there is time left to send it again."""
+        """Return whether the call was deferred and there is time to retry it."""
         if reply.status != SWEEPING or not reply.retry_after:
             return False
 

@@ -1,14 +1,14 @@
 """The channel between a folder's holder and its guests.
 
-1. The holder writes its address and a random secret into `channel/`, which only its user can enter.
-2. Each side proves that it knows the secret, without sending it: where the address is a port, others can connect to it,
-   or listen there after the holder was killed.
+1. The holder writes its address and a random secret to `channel/`, which only its user can access.
+2. Each side proves that it knows the secret without sending it, because other users can connect to a TCP port, or
+   listen on it after the holder is killed.
 3. A connection carries one call at a time. The holder sends empty frames while it works, so a guest can tell a long
    call from a suspended process.
 
-The *holder* is the process that has the folder's lock, and a *guest* is any other that uses the folder. After the
-proofs, the holder sends a `Greeting`. It answers each `Call` with any number of `{}` and `{"progress": […]}` frames,
-and then a `HolderReply`.
+The *holder* is the process with the folder's lock, and a *guest* is any other process using the folder. After
+authentication, the holder sends a `Greeting`. It answers each `Call` with any number of `{}` and `{"progress": […]}`
+frames, followed by a `HolderReply`.
 """
 
 from __future__ import annotations
@@ -33,37 +33,37 @@ LOOPBACK = "127.0.0.1"
 
 # Operations of the holder itself. All others are use cases.
 OPEN = "folder.open"
-"""Apply the settings that the folder keeps, and return the caller's tenant."""
+"""Apply the folder's stored settings, and return the caller's tenant."""
 FINISH_ERASURES = "folder.finish_erasures"
 HAND_OVER = "folder.hand_over"
 DESCRIBE_MODEL = "folder.describe_model"
 EXPLAIN_MODEL_FAILURE = "folder.explain_model_failure"
-"""Return why the embedding model or its index failed to load; empty if it is loaded or still loading."""
+"""Return why the embedding model or index failed to load, or "" if it has not failed."""
 LEARN_WHEN_IDLE = "folder.learn_when_idle"
 APPEND = "folder.append"
 """Decide commands that the operator has encoded."""
 RECORD_READS = "folder.record_reads"
-"""Write the usage log now, with any further records."""
+"""Flush the usage log, including any records in the call."""
 
 PROGRAM_ACTOR = "anonymous"
 HEARTBEAT_SECONDS = 0.5
-_PROTOCOL = 3  # part of `get_version`, so processes with different numbers refuse each other
-_SIZES = struct.Struct("!IQ")  # begins each frame: the bytes of its header, and of its body
+_PROTOCOL = 3  # part of `get_version`, so mismatched processes reject each other
+_SIZES = struct.Struct("!IQ")  # frame prefix: header size and body size
 _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
 
 class HolderGone(Exception):
-    """No holder has answered. The call may have been executed, and can be retried with the next holder."""
+    """No holder answered. The call may have run, and can be retried with the next holder."""
 
 
 class Call(NamedTuple):
     """An operation with its arguments as JSON. `key` is its idempotency key.
 
-    Facts and usage records name the `actor`. `program` has the caller's own settings as JSON, if there are any.
-    `on_progress` stays in the caller's process, and is told how far a long call has come. With `accepts_overdue`, the
-    call runs even during a missed sweep (`missed_sweep.py`).
+    `actor` is recorded in facts and usage records. `program` is the caller's settings as JSON, if any. `on_progress`
+    stays in the caller's process, and receives progress updates. With `accepts_overdue`, the call runs even during a
+    missed sweep (`missed_sweep.py`).
     """
 
     operation: str
@@ -77,7 +77,7 @@ class Call(NamedTuple):
 
 
 class HolderReply(NamedTuple):
-    """What a server would respond over HTTP, and whether the call may have erased something."""
+    """The equivalent of an HTTP response, and whether the call may have erased anything."""
 
     status: int
     body: bytes = b""
@@ -88,7 +88,7 @@ class HolderReply(NamedTuple):
 class Greeting(NamedTuple):
     """The holder's first message to each guest. `reserved_for` is the pid that asked for exclusive access.
 
-    A CLI command has no `model`. `endpoint` is where the holder sends texts to be embedded, if its `model` is remote.
+    A CLI command has no `model`. `endpoint` is the embedding endpoint if the `model` is remote.
     """
 
     version: str
@@ -98,16 +98,15 @@ class Greeting(NamedTuple):
 
 
 class Connection:
-    """Sends and receives frames, each a JSON header and a body. All methods but `close` raise OSError."""
+    """Sends and receives frames, each with a JSON header and a body. All methods except `close` raise OSError."""
 
     def __init__(self, stream: socket.socket) -> None:
         self.socket = close_in_forks(stream)
 
     def authenticate(self, secret: bytes, *, as_holder: bool) -> None:
-        """Prove to each other that both know the secret. Raises ConnectionRefusedError if the peer does not.
+        """Mutually authenticate with the secret. Raises ConnectionRefusedError if the peer does not know it.
 
-        A proof is an HMAC of both nonces and of whether its sender is the holder or a guest. So a peer cannot pass by
-        sending our own proof back.
+        A proof is an HMAC of both nonces and the sender's role, so a peer cannot just send our own proof back.
         """
         own_nonce = os.urandom(_PROOF_BYTES)
         self.socket.sendall(own_nonce)
@@ -118,7 +117,7 @@ class Connection:
             raise ConnectionRefusedError
 
     def send(self, header: dict[str, Any], body: bytes = b"") -> None:
-        """Send a frame. One with an empty header is a heartbeat."""
+        """Send a frame. An empty header is a heartbeat."""
         encoded = json.dumps(header).encode()
         self.socket.sendall(_SIZES.pack(len(encoded), len(body)) + encoded + body)
 
@@ -161,7 +160,7 @@ def get_version() -> str:
 
 @contextmanager
 def locate_socket(channel: Path) -> Iterator[str]:
-    """Provide a path to the channel's socket. The limit is about 100 bytes, so Linux gets a short path via /proc."""
+    """Provide the channel's socket path. Paths are limited to about 100 bytes, so Linux shortens it via /proc."""
     if len(os.fsencode(channel / SOCKET)) > _MAX_PATH_BYTES and sys.platform == "linux":
         descriptor = os.open(channel, os.O_RDONLY)
         try:
@@ -173,7 +172,7 @@ def locate_socket(channel: Path) -> Iterator[str]:
 
 
 def close_in_forks(stream: socket.socket) -> socket.socket:
-    """Register a socket to be closed in forks, and return it. A fork's copy would hide this process's death."""
+    """Register a socket to be closed in forks, and return it. A fork's copy would keep it open after we exit."""
     _sockets.add(stream)
     return stream
 
