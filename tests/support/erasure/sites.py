@@ -33,8 +33,8 @@ print(json.dumps(dataclasses.asdict(Memory(where).forget(user=user, idempotency_
 """
 _KILLER = """
 import os
-from mnemolog.service.erasure.person import ErasablePeople
-hide = ErasablePeople.hide
+from mnemolog.service.erasure.hiding import RecordHider
+hide = RecordHider.hide
 async def hide_half(self, ctx, records):
     if os.path.exists(trigger := os.environ["KILL_IF"]):
         os.remove(trigger)
@@ -42,7 +42,7 @@ async def hide_half(self, ctx, records):
         await hide(self, ctx, records)
         os.kill(os.getpid(), 9)
     return await hide(self, ctx, records)
-ErasablePeople.hide = hide_half
+RecordHider.hide = hide_half
 """
 
 

@@ -19,7 +19,7 @@ from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.retention import usage_log as module
 from mnemolog.server.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
-from mnemolog.service.erasure.person import ErasablePeople
+from mnemolog.service.erasure.hiding import RecordHider
 from mnemolog.service.read_counter import Recorder
 from tests.support import sample_commands
 from tests.support.command_line import Run, bring, facts, made
@@ -164,16 +164,16 @@ def test_a_tenants_erasure_leaves_the_reads_of_its_owners_however_quick_the_eras
     bring(data, sample_commands.add_memory("x", agent="bot", invoker="ann"))
     decided(run)
     keep(data, used(ANN, NOON))
-    hide = ErasablePeople.hide
+    hide = RecordHider.hide
 
-    async def hide_and_erase(people: ErasablePeople, *arguments: Any) -> Any:
+    async def hide_and_erase(people: RecordHider, *arguments: Any) -> Any:
         left = await hide(people, *arguments)
         usage = FolderFiles(data).usage()
         await usage.remove(UsageFilter("acme", "bot", "ann"))
         await usage.close()
         return left
 
-    monkeypatch.setattr(ErasablePeople, "hide", hide_and_erase)
+    monkeypatch.setattr(RecordHider, "hide", hide_and_erase)
     assert "1 usage record erased" in run("erase", "tenant", "acme").out
     assert [(row["actor"], row["scope"]) for row in shown(run)] == [("client/a", {})]
 

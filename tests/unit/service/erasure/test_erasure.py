@@ -166,7 +166,7 @@ def test_an_interrupted_erasure_goes_on_although_an_idle_partition_ends_with_a_m
     for partition in office.log._partitions:
         partition.following_command += 1
     cutoff = asyncio.run(people.cutoffs.take(office.command_ends))
-    asyncio.run(people.begin(make_context(), "ann", Extent(edge=cutoff), None))
+    asyncio.run(people.recorder.begin(make_context(), "ann", Extent(edge=cutoff), None))
     office.project()
     asyncio.run(people.resume(probe=False))
     assert "diary" in office.read_log()

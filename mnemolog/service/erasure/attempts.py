@@ -1,0 +1,112 @@
+"""Make one attempt to finish a recorded erasure: find the data, hide it, and close the erasure if nothing remains.
+
+An attempt is idempotent, so any number of processes may repeat it until the status is `CLOSED`. Closing an erasure
+erases the fact that contains the person's name.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Any
+
+from mnemolog.domain.aggregates.person import (
+    ClosePerson,
+    Extent,
+    PersonNote,
+    Things,
+)
+from mnemolog.projections.people import HoldOrErasure
+from mnemolog.projections.person_records import RecordFinder, Records, before_cutoff
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.backlog import Backlogs
+from mnemolog.service.erasure.hiding import RecordHider
+from mnemolog.service.erasure.recording import limit_things
+
+
+class Status(Enum):
+    """The result of an attempt. If an erasure waits for several things, the first of them here is its status."""
+
+    WAITING_FOR_VIEWS = auto()
+    """The views lag behind the routers, so forwarded records may have been missed. Retry at once."""
+    WAITING_FOR_INBOX = auto()
+    """Some of the backlog is still in the inbox. Retry when the routers have advanced."""
+    ON_HOLD = auto()
+    """A legal hold protects some of the data. Retry when the holds have changed."""
+    CLOSED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """An erasure's status, the `counts` of hidden entities by kind, and the records `left` under legal holds.
+
+    With `WAITING_FOR_INBOX`, `unforwarded` is the result of `Backlogs.count_waiting`.
+    """
+
+    status: Status
+    counts: Mapping[Any, int]
+    left: Records = field(default_factory=Records)
+    unforwarded: int = 0
+
+
+class ErasureAttempts:
+    """Carries out recorded erasures. The views must have passed an erasure's cutoff first."""
+
+    def __init__(self, finder: RecordFinder, hider: RecordHider, backlogs: Backlogs) -> None:
+        self._finder = finder
+        self._hider = hider
+        self._backlogs = backlogs
+
+    async def run(self, ctx: Context, erasure: HoldOrErasure) -> Progress:
+        """Hide the remaining data of an erasure, and close it unless a hold or the backlog prevents that."""
+        # 1. Hide the data from before the cutoff.
+        extent = Extent.model_validate(erasure.extent) if erasure.extent else None
+        records = await self._find_stored(erasure)
+        await self._finder.measure_named(ctx.tenant, records)
+        counts = Counter(records.count())
+        # `|` keeps the higher count, since an earlier attempt may have hidden a part of the data.
+        counts |= Counter[Any](extent.counts if extent else {})
+        held_records = await self._hider.hide(ctx, records)
+
+        # 2. Hide what has arrived from the backlog. The count comes first: if it is 0, the views then show everything.
+        unforwarded = await self._backlogs.count_waiting(erasure)
+        if not await self._backlogs.wait_for_views(ctx, erasure):
+            return Progress(Status.WAITING_FOR_VIEWS, counts - Counter(held_records.count()), held_records)
+        things = [*erasure.things, *records.list_things(ctx.tenant)]
+        async for late_records in self._backlogs.find_records(erasure):
+            held_records.merge(await self._hider.hide_late(ctx, late_records))
+            records.merge(late_records)
+            counts |= Counter(records.count())
+            things += late_records.list_things(ctx.tenant)
+
+        # 3. Close the erasure, if nothing is on hold or still to come.
+        if unforwarded or held_records:
+            status = Status.WAITING_FOR_INBOX if unforwarded else Status.ON_HOLD
+            return Progress(status, counts - Counter(held_records.count()), held_records, unforwarded)
+        closing_fields: dict[str, Any] = {"things": limit_things(dict.fromkeys(things))}
+        if extent:
+            closing_fields["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
+        closing = ClosePerson(target=PersonNote(id=erasure.id), parts=(Things(**closing_fields),))
+        await self._hider.send(ctx, {erasure.id: closing})
+        return Progress(Status.CLOSED, counts)
+
+    async def find_remaining(self, erasure: HoldOrErasure) -> Records:
+        """Return the data that the next attempt would hide."""
+        records = await self._find_stored(erasure)
+        async for late_records in self._backlogs.find_records(erasure):
+            records.merge(late_records)
+        return records
+
+    async def _find_stored(self, erasure: HoldOrErasure) -> Records:
+        """Return an erasure's data from before its cutoff. One of the kind "tenant" names no user, and has none."""
+        if erasure.what == "tenant":
+            return Records()
+        if erasure.extent is None:  # an erasure from an earlier release, or from a publisher, has only its timestamp
+            return await self._finder.find_person(
+                erasure.tenant, erasure.user, lambda _, row: row["created"] <= erasure.created
+            )
+        return await self._finder.find_person(
+            erasure.tenant, erasure.user, before_cutoff(Extent.model_validate(erasure.extent))
+        )

@@ -1,0 +1,136 @@
+"""Record the request to erase a person, which is the first stage of the erasure (see `person`).
+
+The record is a fact in the log, so any process can continue the erasure. It stores the *extent*, which is the erasure's
+scope with its cutoff, and the inbox's backlog if there is one. It also lists the *things*, the ids of the data that
+will be erased, for the receipt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from mnemolog.domain.aggregates.person import (
+    THINGS,
+    Backlog,
+    ErasePerson,
+    Extent,
+    PersonTarget,
+    Things,
+)
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
+from mnemolog.domain.values.schema import Command, dump_given, nonempty
+from mnemolog.domain.values.streams import own_id
+from mnemolog.projections.people import StorePeople
+from mnemolog.projections.person_records import RecordFinder, Records
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.backlog import Backlogs
+from mnemolog.service.erasure.cutoff import CommandEnds, Cutoffs
+from mnemolog.service.errors import ServiceError, rejection_error
+
+_BACKLOG_PART = "backlog"  # gives a backlog's record a command id of its own under the call's idempotency key
+NOBODY = "(the whole tenant)"
+"""The user of an erasure that is not about a person."""
+
+
+class ErasureRecorder:
+    """Writes the facts that open erasures."""
+
+    def __init__(
+        self, bus: CommandBus, views: StorePeople, finder: RecordFinder, cutoffs: Cutoffs, backlogs: Backlogs
+    ) -> None:
+        self._bus = bus
+        self._views = views
+        self._finder = finder
+        self._cutoffs = cutoffs
+        self._backlogs = backlogs
+
+    async def begin(
+        self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
+    ) -> tuple[str, Extent]:
+        """Record an erasure; return its id and extent. `records` is None if the views have not passed the cutoff.
+
+        Raises ServiceError if the command is rejected.
+        """
+        things = []
+        if records is not None:
+            await self._finder.measure_named(ctx.tenant, records)
+            extent_fields: dict[str, Any] = {"counts": records.count()}
+            if backlog is None:  # A backlog may bring data to any slot.
+                extent_fields["slots"] = sorted(records.find_slots(ctx.tenant))
+            extent = Extent(**dump_given(extent) | extent_fields)
+            things = limit_things(records.list_things(ctx.tenant))
+
+        part = Things(things=things, extent=extent, **nonempty(backlog=backlog))
+        command = ErasePerson(target=PersonTarget(user=user), parts=(part,))
+        envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
+        (result,) = await self._bus.send_envelopes(ctx.lift_restriction() if user == NOBODY else ctx, [envelope])
+
+        if extent.request and (earlier_request := await self._finder.find_request(ctx.tenant, extent.request)):
+            return earlier_request  # a concurrent retry may have won
+        if isinstance(result, Rejected):
+            raise rejection_error(result)
+        return own_id(result.facts[0].stream), extent
+
+    async def record_tenant_backlog(self, ctx: Context, command_ends: CommandEnds) -> bool:
+        """Schedule the erasure of a tenant's records in the inbox. Return whether any may still arrive."""
+        return await self._record_backlog(ctx, await self._find_backlog(ctx, command_ends)) is not None
+
+    async def send_erasure(
+        self, ctx: Context, command_ends: CommandEnds, command: Command, noun: str, **names: str
+    ) -> Accepted | str:
+        """Send an erasure command, and schedule the erasure of the inbox records that match `names` (see `Backlog`).
+
+        Return the outcome, or the erasure's id if nothing is stored yet but records may arrive. Raises ServiceError.
+        """
+        pending = await self._find_backlog(ctx, command_ends, **names)
+        try:
+            accepted = await self._bus.send(ctx, command, noun)
+        except ServiceError as error:  # After any other error, such as a legal hold, nothing may be erased later.
+            if error.reason is Reason.NOT_FOUND and (erasure_id := await self._record_backlog(ctx, pending)):
+                return erasure_id
+            raise
+        await self._record_backlog(ctx, pending)
+        return accepted
+
+    async def _find_backlog(
+        self, ctx: Context, command_ends: CommandEnds, **names: str
+    ) -> tuple[Extent, Backlog] | None:
+        """Return the extent and the backlog to record for these names, or None if there is no backlog."""
+        backlog = await self._backlogs.take(**names)
+        if backlog is None:
+            return None
+        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, _BACKLOG_PART)
+        return Extent(edge=await self._cutoffs.take(command_ends), tenant=True, **nonempty(request=request)), backlog
+
+    async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
+        """Record a pending backlog, and return the id of this call's open erasure, or None.
+
+        A retry reuses the first call's erasure, so it spares records that arrived after that call.
+        """
+        if self._backlogs.has_inbox and ctx.idempotency_key is not None:
+            earlier_request = await self._finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
+            if earlier_request is not None:
+                earlier_id, _ = earlier_request
+                open_ids = {row.id for row in await self._views.list_holds_and_erasures(ctx.tenant, NOBODY)}
+                return earlier_id if earlier_id in open_ids else None
+
+        if pending is None:
+            return None
+        extent, backlog = pending
+        erasure_id, _ = await self.begin(Context(ctx.principal), NOBODY, extent, records=None, backlog=backlog)
+        return erasure_id
+
+
+def limit_things(things: Iterable[str]) -> list[str]:
+    """Return the longest prefix of `things` that fits into a fact. A receipt finds the rest by their slots."""
+    fitting = list[str]()
+    room = FACT_VALUE_LIMIT * 3 // 4  # the rest is for the fact's other fields
+    for thing in things:
+        room -= len(ascii(thing)) + 1  # about its size in JSON, with quotes, escapes and a comma
+        if room < 0 or len(fitting) == THINGS:
+            break
+        fitting.append(thing)
+    return fitting
