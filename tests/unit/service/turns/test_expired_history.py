@@ -118,17 +118,22 @@ def test_a_new_message_from_the_assistant_can_follow_an_expired_turn(memory, cha
     assert len(chat.messages()) == (0 if is_erased else 1)
 
 
+@pytest.mark.parametrize("is_seen", [False, True])
 @pytest.mark.parametrize("is_reversed", [False, True])
-def test_an_undo_that_a_sync_has_seen_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed):
-    chat.sync([ADDRESS], store=True)
-    undo = memory.undo(user="ida", conversation="chat").apply()
-    chat.sync([ADDRESS])
+def test_an_undo_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed, is_seen):
+    """The undone message expires together with one that is not undone."""
+    chat.sync([LOCKER, ADDRESS], store=True)
+    since = chat.messages()[1].created
+    undo = memory.undo(user="ida", conversation="chat", since=since).apply()
+    if is_seen:
+        chat.sync([LOCKER, ADDRESS])
     if is_reversed:
         memory.undo(user="ida", of=undo.id).apply()
-        chat.sync([ADDRESS])
+        chat.sync([LOCKER, ADDRESS])
 
     expire_messages(memory, monkeypatch)
-    assert is_withdrawn(chat, [ADDRESS]) != is_reversed
+    assert not is_withdrawn(chat, [LOCKER, ADDRESS], LOCKER_ECHO)
+    assert is_withdrawn(chat, [LOCKER, ADDRESS]) != is_reversed
 
 
 @pytest.mark.parametrize("messages", ["text", [7], [{"id": 7}], [{"id": "no id"}, {}]])
