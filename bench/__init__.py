@@ -1,1 +1,1 @@
-"""Benchmarks. Each figure is measured beside a reference in the same run, never in a test with a time limit."""
+"""Benchmarks. Each figure is compared with a reference from the same run, instead of being a timed test."""

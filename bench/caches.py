@@ -1,4 +1,4 @@
-"""Price the prompts of a chat by the rules that providers document for their caches, in ordinary input tokens."""
+"""Price a chat's prompts under providers' documented caching rules, in units of uncached input tokens."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def price_prompts(prompts: Sequence[Prompt]) -> list[float]:
 
 
 def get_words(message: Mapping[str, Any]) -> str:
-    """Return a message's text. A cache does not tell a text from a list with that one part."""
+    """Return a message's text. Caches treat a string like a list with one text part."""
     content = message["content"]
     return content if isinstance(content, str) else "".join(part["text"] for part in content)
 
@@ -39,7 +39,7 @@ def _price(
     *,
     has_pauses: bool = False,
 ) -> float:
-    """Return the mean cost under a cache that keeps the prefixes up to the messages which `list_written` names."""
+    """Return the mean cost if the cache stores prefixes ending at the messages from `list_written`."""
     cached: set[int] = set()
     costs = []
     for number, prompt in enumerate(prompts):
@@ -56,7 +56,7 @@ def _price(
 
 
 def _list_prefixes(prompt: Prompt) -> list[tuple[int, float]]:
-    """Return a hash and the tokens of the prompt up to each of its messages."""
+    """Return the hash and token count of each message prefix of a prompt."""
     key, size = 0, 0.0
     prefixes = []
     for message in prompt:

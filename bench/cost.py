@@ -1,4 +1,4 @@
-"""What a turn's input costs under providers' caches: `python -m bench.cost locomo10.json chats/100K`.
+"""Measure a turn's input cost with provider caching: `python -m bench.cost locomo10.json chats/100K`.
 
 Each chat's last turns are replayed through the chat route and through `begin_turn`, and then its questions are asked.
 """
@@ -48,12 +48,12 @@ class _Script(NamedTuple):
     questions: list[tuple[str, list[str]]]
 
     def list_requests(self) -> list[tuple[str, str | None]]:
-        """Return the turns, and then the questions. These get no answer, so they stay out of later prompts."""
+        """Return the turns, then the questions. Questions get no answer, so they stay out of later prompts."""
         return [*self.turns, *((question, None) for question, _ in self.questions)]
 
 
 class _Model(ThreadingHTTPServer):
-    """A stand-in that notes its last `prompt`, and replies with its `answer`. Without one, it refuses."""
+    """A fake model that records its last `prompt` and replies with `answer`, or refuses if there is none."""
 
     prompt: Prompt = ()
     answer: str | None = None
@@ -69,7 +69,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps({"choices": [{"message": {"content": self.server.answer}}]}).encode())
 
     def log_message(self, *_arguments: object) -> None:
-        """Keep the table alone in the output."""
+        """Suppress request logging."""
 
 
 @contextmanager
@@ -87,7 +87,7 @@ def _serve() -> Iterator[tuple[str, _Model]]:
 
 
 def _read_padding(beam: Path) -> Iterator[str]:
-    """Return a language model's answers, endlessly. LoCoMo's replies are much shorter than those of an assistant."""
+    """Cycle through a language model's answers, because LoCoMo's replies are much shorter than an assistant's."""
     chat = next(read_chats(beam, tuning=False))
     return cycle(_squeeze(turn.text) for turn in chat.turns if turn.role == "assistant")
 
@@ -161,7 +161,7 @@ def _replay_turns(memory: Memory, user: str, script: _Script, options: dict[str,
 
 
 def _score(prompts: Sequence[Prompt], script: _Script) -> list[float]:
-    """Return the mean costs of the turns, and the share of the questions' evidence that their prompts have."""
+    """Return the turns' mean costs, and the fraction of the questions' evidence found in their prompts."""
     shares = []
     for prompt, (_, evidence) in zip(prompts[len(script.turns) :], script.questions, strict=True):
         words = _squeeze(" ".join(map(get_words, prompt)))
@@ -170,7 +170,7 @@ def _score(prompts: Sequence[Prompt], script: _Script) -> list[float]:
 
 
 def _cut_pieces(text: str) -> list[str]:
-    """Return overlapping pieces of a text. A context may have only a passage of it."""
+    """Return overlapping pieces of a text, since a context may contain only an excerpt."""
     starts = range(0, max(len(text) - _EVIDENCE_CHARACTERS, 0) + 1, _EVIDENCE_CHARACTERS // 2)
     return [text[start : start + _EVIDENCE_CHARACTERS] for start in starts]
 

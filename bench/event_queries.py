@@ -1,9 +1,9 @@
-"""The CPU time of event queries and batches: `python -m bench.event_queries`. It starts Kafka and Redis (Linux).
+"""Measure the CPU time of event queries and batches: `python -m bench.event_queries`. Starts Kafka and Redis (Linux).
 
 1. Two stores hold 50 rare events, spread evenly among 2,000 and among 100,000 other events of 50 users. On Kafka, the
    stores are two tenants of one deployment with four partitions. Rounds alternate between the stores.
-2. On Kafka, a query counts the client, the gateway and Redis. A write also counts the worker and the broker.
-3. The size of the index by type is the memory that Redis frees when the 100,000 events are removed from that index.
+2. On Kafka, query time includes the client, gateway and Redis. Write time also includes the worker and broker.
+3. The type index's size is the memory that Redis frees when the 100,000 events are removed from it.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def _measure(stores: Mapping[int, Memory], readers: Sequence[int] = (), writers:
 
 
 async def _empty_type_index(tenant: str) -> int:
-    """Remove the common events from the index by type, and return their number."""
+    """Remove the common events from the type index, and return the count."""
     store, removed = RedisStore(connect(environ["MNEMOLOG_REDIS"])), 0
     for partition in range(_PARTITIONS):
         while entries := await store.page(partition, keys.by_event_type(tenant, _TYPE), limit=1_000):

@@ -1,7 +1,7 @@
-"""The part of `bench.shared` that asks about pages of public handbooks, imported as they are.
+"""The part of `bench.shared` that asks questions about unmodified public handbook pages.
 
-After a line `# page`, each line of `handbook_questions.txt` is `kind | question | need | …`. A need is a string,
-`a & b` (both in one line of the context) or `a > b` (in this order). Case, emphasis and links' targets are ignored.
+After a `# page` line, each line of `handbook_questions.txt` is `kind | question | need | …`. A need is a string,
+`a & b` (both on one line of the context) or `a > b` (in this order). Case, emphasis and link targets are ignored.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def read_questions() -> Iterator[Question]:
 
 
 def measure_handbook(folder: Path, chat: Chat) -> list[list[str]]:
-    """Return the table's rows. The asking person has the beginning of `chat`, which competes for the budget."""
+    """Return the table rows. The user also has the start of `chat`, which competes for the budget."""
     questions = list(read_questions())
     pages = dict.fromkeys([*(question.page for question in questions), *UNASKED_PAGES])
     with Memory(":memory:", settings={"shared": True}) as memory:

@@ -1,9 +1,9 @@
-"""What hooks add to the prompts of real work, and whether they still bring a rule or a fact when it is needed.
+"""Measure what hooks add to real prompts, and whether they recall rules and facts when needed.
 
     python -m bench.hook_contexts TRANSCRIPTS [--contexts FILE]
 
-TRANSCRIPTS is a folder with one developer's transcripts of one project. The older half of the conversations is the
-history, and the others are replayed through the hooks' code.
+TRANSCRIPTS is a folder with one developer's transcripts for one project. The older half of the conversations is the
+history, and the rest are replayed through the hooks.
 
 Ten model-written facts and two rules are planted in the history. A steering prompt is a follow-up of up to four words
 without a question mark. The hooks were tuned on these facts, and on one developer's public transcripts from the branch
@@ -36,7 +36,7 @@ _USER, _AGENT = "local", "project:bench"
 _TOKEN_CHARACTERS = 4
 _SHORT_WORDS = 4
 _TIMEOUT_SECONDS = 600
-_FACTS = (  # Model-written: what was said, the word that shows it, and a question and an order that need it.
+_FACTS = (  # Model-written: a statement, its key phrase, and a question and an instruction that need it.
     ("the load balancer drops idle connections after 75 seconds", "75 seconds",
      "when does the load balancer drop a connection?", "keep the connection through the load balancer alive"),
     ("translations live in the Weblate project called Puffin", "Puffin",
@@ -65,7 +65,7 @@ _RULES = (  # Model-written: a rule, and a prompt that needs it.
 
 
 class Developer:
-    """Sends events as a coding agent does, and keeps what each conversation was given."""
+    """Sends events like a coding agent, and records each conversation's added context."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -80,19 +80,19 @@ class Developer:
         return text
 
     def say(self, session: str, prompt: str) -> str:
-        """Send a prompt, after the start of its conversation if it is the first."""
+        """Send a prompt, starting its conversation first if needed."""
         if session not in self.given:
             self.send(session, START, source="startup")
         return self.send(session, PROMPT, prompt=prompt)
 
     def check(self, session: str, prompt: str, words: str) -> bool:
-        """Tell whether the agent has some words in its history after a prompt."""
+        """Send a prompt, and return whether the agent's context then contains `words`."""
         self.say(session, prompt)
         return words in self.given[session]
 
 
 def read_conversations(folder: Path) -> list[list[ExportedMessage]]:
-    """Return the prompts and each turn's last answer, oldest conversation first. What a fork repeats counts once."""
+    """Return the prompts and final answers, oldest conversation first, without duplicates from forks."""
     chats = [item for item in read_exports([folder]) if isinstance(item, Chat)]
     seen: set[tuple[str, str | None]] = set()
     conversations = []
@@ -119,7 +119,7 @@ def _is_short(text: str) -> bool:
 
 
 def _count_torn_replies(context: str, replies: set[str]) -> int:
-    """Count the short replies that do not follow a question of the assistant."""
+    """Count short replies that do not follow an assistant's question."""
     return sum(
         line.partition("] user: ")[2] in replies and not ("] assistant" in above and "?" in above)
         for above, line in pairwise(context.splitlines())
@@ -163,7 +163,7 @@ def measure(
         "steering prompts that get anything": statistics.mean(steered or [0]),
         "torn replies per 100 prompts": 100 * _count_torn_replies(added, replies) / len(contexts),
         "rules": statistics.mean(developer.check(next(running), prompt, rule) for rule, prompt in _RULES),
-        # Every other order begins a conversation.
+        # Every second instruction starts a new conversation.
         "facts for an order": statistics.mean(
             developer.check(f"new {number}" if number % 2 else next(running), order, word)
             for number, (_, word, _, order) in enumerate(_FACTS)
@@ -185,7 +185,7 @@ def main() -> None:
     if len(conversations) < 2:  # noqa: PLR2004 -- one for the history, and one to replay
         parser.error(f"{options.transcripts} needs the transcripts of at least two conversations")
     with tempfile.TemporaryDirectory() as root, Memory(Path(root) / "memory") as memory:
-        os.environ["XDG_STATE_HOME"] = root  # The hooks' notes go there.
+        os.environ["XDG_STATE_HOME"] = root  # The hooks store their state here.
         figures, contexts = measure(conversations, memory, Developer(Path(root) / "memory"))
     if options.contexts:
         options.contexts.write_text("".join(f"{json.dumps(entry)}\n" for entry in contexts), encoding="utf-8")

@@ -1,7 +1,7 @@
-"""What a history costs a sequencer: `python -m bench.kafka_events`. It starts Kafka and Redis (Linux).
+"""Measure a sequencer's cost as history grows: `python -m bench.kafka_events`. Starts Kafka and Redis (Linux).
 
-`writes` counts the bytes that a sequencer writes once it has a history.
-`takeover` compares a standby's take-over after a short and a long history. bench/README.md has the methods.
+`writes` counts the bytes that a sequencer with existing history writes. `takeover` compares a standby's takeover after
+a short and a long history. See bench/README.md for the methods.
 """
 
 from __future__ import annotations
@@ -58,22 +58,22 @@ class Servers:
 
 
 class Worker(NamedTuple):
-    """A worker's process, and the port of its metrics."""
+    """A worker process and its metrics port."""
 
     process: subprocess.Popen[bytes]
     port: int
 
     def read_proc(self, file: str, name: str) -> int:
-        """Return a number that Linux keeps about the process."""
+        """Read one of the process's `/proc` values."""
         lines = Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
         return next(int(line.split()[1]) for line in lines if line.startswith(name))
 
     def read_cpu_ms(self) -> float:
-        """Return the CPU time that it has used."""
+        """Return the process's CPU time."""
         return read_cpu_seconds(self.process.pid) * 1_000
 
     def count_ready_standbys(self) -> int:
-        """Return for how many partitions it has caught up as a standby."""
+        """Count the partitions for which it is a caught-up standby."""
         headers = {"authorization": f"Bearer {_METRICS_TOKEN}"}
         try:
             metrics = httpx.get(f"http://127.0.0.1:{self.port}/metrics", headers=headers, trust_env=False)
@@ -83,7 +83,7 @@ class Worker(NamedTuple):
 
 
 class Deployment:
-    """New topics, for the workers of one checkout."""
+    """A fresh set of topics for one checkout's workers."""
 
     def __init__(self, servers: Servers, checkout: Path, partitions: int) -> None:
         self._servers, self._checkout, self._partitions = servers, checkout, partitions
@@ -150,7 +150,7 @@ class Deployment:
             process.wait()
 
     def wait_for(self, worker: Worker, count_done: Callable[[], int], count: int) -> None:
-        """Wait until a count of what a worker has done is reached. Raises RuntimeError."""
+        """Wait until `count_done` reaches `count`. Raises RuntimeError."""
         deadline = time.monotonic() + _TIMEOUT_SECONDS
         while count_done() < count:
             if worker.process.poll() is not None or time.monotonic() > deadline:
@@ -160,7 +160,7 @@ class Deployment:
 
 
 def count_writes(servers: Servers, options: argparse.Namespace) -> str:
-    """Return what a sequencer of one partition writes and keeps, after a history."""
+    """Measure what a single-partition sequencer with existing history writes and stores."""
     total = options.history + options.messages
     with closing(Deployment(servers, options.release.resolve(), 1)) as deployment:
         with deployment.run_worker("sequencer") as worker:
@@ -181,7 +181,7 @@ def count_writes(servers: Servers, options: argparse.Namespace) -> str:
 
 
 def _time_takeover(servers: Servers, options: argparse.Namespace, history: int, round_: int) -> Cost:
-    """Return the standby's CPU ms and the seconds from its owner's kill to the next fact. Round 0 only warms up."""
+    """Return the standby's CPU ms, and the seconds from killing the owner to the next fact. Round 0 is warm-up."""
     history = history if round_ else _FEW_MESSAGES
     with (
         closing(Deployment(servers, options.release.resolve(), 1)) as deployment,
@@ -202,7 +202,7 @@ def _time_takeover(servers: Servers, options: argparse.Namespace, history: int, 
 
 
 def compare_takeovers(servers: Servers, options: argparse.Namespace) -> str:
-    """Return a table of a take-over's cost after each history."""
+    """Return a table of takeover costs by history size."""
     turns = {f"{history:,}": partial(_time_takeover, servers, options, history) for history in options.histories}
     rows = [
         [name, f"{cost['cpu']:.0f}", f"{cost.get('cpu ratio', 1):.2f}", f"{cost['seconds']:.1f}"]

@@ -1,4 +1,4 @@
-"""How long writes wait when one of three brokers fails: `python -m bench.kafka_failures`.
+"""Measure how long writes wait when one of three brokers fails: `python -m bench.kafka_failures`.
 
 It starts three brokers, Redis, two workers and a gateway on this machine (Linux). The exit code is 1 unless each
 acknowledged write is stored exactly once, and `audit verify` passes.
@@ -43,7 +43,7 @@ _KAFKA_DEFAULTS = {
 
 
 class Writers:
-    """One person in each partition, whose messages are added one after another."""
+    """Continuously adds messages for one person in each partition."""
 
     def __init__(self, memory: Memory) -> None:
         """Choose the people."""
@@ -63,7 +63,7 @@ class Writers:
                 finished.set()
 
     def measure_wait(self, disturb: Callable[[], object]) -> float:
-        """Return the most seconds that a partition went without a write since `disturb` began."""
+        """Return the longest gap between writes in any partition, in seconds, after calling `disturb`."""
         self._wait_for_writes()
         start = time.monotonic()
         disturb()
@@ -75,7 +75,7 @@ class Writers:
         )
 
     def is_each_stored_once(self) -> bool:
-        """Tell whether the conversations have the acknowledged messages, in their order, and no others."""
+        """Return whether the conversations contain exactly the acknowledged messages, in order."""
         return all(
             [message.text for message in self._memory.conversation("chat", user=user).messages()]
             == [str(number) for number in range(len(times))]
@@ -98,7 +98,7 @@ class Writers:
 
 
 def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tuple[str, float]]:
-    """Yield each failure with the longest wait in seconds. All copies are in sync before each."""
+    """Yield each failure with its longest wait in seconds. All replicas are in sync beforehand."""
     for number, broker in enumerate(brokers[:_FAILING_BROKERS], 1):
         wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} is killed", writers.measure_wait(broker.kill)
@@ -136,7 +136,7 @@ def _send_signal(broker: Broker, number: signal.Signals) -> None:
 
 
 def _is_in_sync(brokers: Sequence[Broker]) -> bool:
-    """Tell whether every broker has a copy of everything."""
+    """Return whether all replicas are in sync."""
     try:
         with closing(KafkaAdminClient(bootstrap_servers=[broker.servers for broker in brokers])) as admin:
             partitions = [partition for topic in admin.describe_topics() for partition in topic["partitions"]]

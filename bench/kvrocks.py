@@ -1,7 +1,7 @@
-"""Redis and Kvrocks side by side, on the turns of public chats: `python -m bench.kvrocks locomo10.json`.
+"""Compare Redis and Kvrocks on turns from public chats: `python -m bench.kvrocks locomo10.json`.
 
-It starts Kafka, and a server, a worker and a gateway for each of the two (Linux). `TEST_KVROCKS` names the program if
-it is not on the path. `README.md` has the method.
+It starts Kafka, plus a server, worker and gateway for each (Linux). Set `TEST_KVROCKS` if Kvrocks is not on the path.
+See `README.md` for the method.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class Side:
         self.memory = self.processes.enter_context(Memory(self.gateway.wait_ready(300).url))
 
     def chat(self, people: Sequence[Sequence[Exchange]], round_: int) -> Cost:
-        """Let all people go on at once for a round; return the CPU ms of a turn, with the blocks that follow."""
+        """Run a round of turns for all people concurrently. Return the CPU ms per turn, including block updates."""
         turns = len(people[0]) // (_ROUNDS + 1)
 
         def talk(person: int) -> None:
@@ -107,7 +107,7 @@ class Side:
         return {name: (_read_cpu_ms(group) - before[name]) / turns / len(people) for name, group in pids.items()}
 
     def measure_bytes(self) -> int:
-        """Return Redis' memory for the keys of the views, or the size of Kvrocks' files after a compaction."""
+        """Return Redis's memory usage for the view keys, or Kvrocks's file size after compaction."""
         if self.server.name == _REDIS:
             keys = self.client.scan_iter(f"{self.prefix}*", 10_000)
             return sum(self._send([("MEMORY", "USAGE", key, "SAMPLES", 0) for key in keys]))
@@ -115,7 +115,7 @@ class Side:
         return int(self.client.info("keyspace")["used_db_size"])
 
     def time_erasure(self) -> float:
-        """Return the seconds from the call that forgets a person until no file of the server has their text."""
+        """Return the seconds from forgetting a person until their text is gone from the server's files."""
         self.memory.conversation("pets", user="leaving").begin_turn(f"My pet is a {_ERASED_WORD}.").finish("Nice.")
         find_word = partial(find_files, self.server.folder, _ERASED_WORD.encode())
         wait_until(lambda: bool(find_word()))
@@ -126,7 +126,7 @@ class Side:
         return time.monotonic() - start_time
 
     def rewrite_files(self) -> tuple[float, float]:
-        """Rewrite the files as after an erasure; return the seconds, and the server's CPU seconds."""
+        """Rewrite the files as after an erasure. Return the elapsed and server CPU seconds."""
 
         async def rewrite() -> None:
             files = RedisFiles(connect(self.url), now, app="bench", pause=0.001)
@@ -142,7 +142,7 @@ class Side:
         return time.monotonic() - start_time, (_read_cpu_ms([self.server.pid]) - cpu_ms) / 1_000
 
     def read_keys(self, prefix: str) -> list[StoredKey]:
-        """Return all keys that begin with a prefix, without that prefix."""
+        """Return all keys with this prefix, with the prefix removed."""
         keys = list(self.client.scan_iter(f"{prefix}*", 10_000))
         types = self._send([("TYPE", key) for key in keys])
         return list(zip((key[len(prefix) :] for key in keys), types, self.read_contents(keys, types), strict=True))
@@ -161,7 +161,7 @@ class Side:
         self._send(commands)
 
     def _send(self, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
-        """Return the replies as they come, without redis-py's conversions."""
+        """Send commands and return raw replies, without redis-py's conversions."""
 
         async def send() -> list[Any]:
             wire = RedisTransport(connect(self.url), 600)
@@ -174,7 +174,7 @@ class Side:
 
 
 def _read_cpu_ms(pids: Sequence[int]) -> float:
-    """Return the CPU time of processes and of their ended children, which Redis has for its rewrites."""
+    """Return the CPU time of processes and their exited children, which Redis uses for rewrites."""
     fields = (Path(f"/proc/{pid}/stat").read_text("ascii").rpartition(")")[2].split()[11:15] for pid in pids)
     return sum(map(int, itertools.chain(*fields))) * 1_000 / os.sysconf("SC_CLK_TCK")
 
@@ -187,7 +187,7 @@ def _read_people(path: Path, turns: int) -> Iterator[list[Exchange]]:
 
 
 def compare_turns(sides: dict[str, Side], people: Sequence[Sequence[Exchange]], broker: Broker) -> str:
-    """Return a table of what a turn costs, and of how long an erasure takes."""
+    """Return a table of turn costs and erasure times."""
     turns = sum(map(len, people))
     characters = sum(len(question + reply) for person in people for question, reply in person) / turns
     empty = {name: side.measure_bytes() for name, side in sides.items()}
@@ -210,7 +210,7 @@ def compare_turns(sides: dict[str, Side], people: Sequence[Sequence[Exchange]], 
 
 
 def compare_sizes(sides: dict[str, Side], turns: int, cache_mib: int, factors: Sequence[float]) -> str:
-    """Copy the views until Kvrocks' files are so many times its cache; return a table of memory and rewrites."""
+    """Copy the views until Kvrocks's files reach each multiple of its cache size, and tabulate memory and rewrites."""
     for side in sides.values():
         side.processes.close()
     kvrocks = sides[_KVROCKS]
@@ -256,7 +256,7 @@ def main() -> None:
         port = free_port()
         redis_server = RedisServer("--bind", "127.0.0.1", port=port)
         exits.callback(redis_server.remove)
-        # Write buffers come on top of the cache, up to four for each kind of key.
+        # Write buffers, up to four per kind of key, are in addition to the cache.
         buffer_mib = max(options.cache // 8, 1)
         kvrocks = KvrocksServer(
             "--rocksdb.block_cache_size", str(options.cache), "--rocksdb.write_buffer_size", str(buffer_mib)

@@ -1,19 +1,19 @@
-"""What masking misses, and what it takes wrongly, on texts that others have written.
+"""Measure masking's misses and false positives on third-party texts.
 
     python -m bench.masking SETTINGS TRANSCRIPTS [--half tuning|checking] [--show]
 
-SETTINGS is a folder of public `.env.example` files, and TRANSCRIPTS one of Claude Code's transcripts. The files of each
-are sorted by name, and every second one is kept for checking. To measure another checkout's masking, run this file with
-that checkout in PYTHONPATH. Up to 0.8.0, the module to import is `mnemolog.domain.masking`.
+SETTINGS is a folder of public `.env.example` files, and TRANSCRIPTS is a folder of Claude Code transcripts. Files are
+sorted by name, and every second one is held out for checking. To measure another checkout, put it in PYTHONPATH. Up to
+0.8.0, the module to import is `mnemolog.domain.masking`.
 
-The manual's figures are from the `.env.example` at the top of 28 repositories on GitHub, such as documenso/documenso,
-firefly-iii/firefly-iii and sahat/hackathon-starter, each saved as `OWNER+NAME`. The transcripts are the longest of each
-of 273 sessions in the branch entire/checkpoints/v1 of entireio/cli, each saved under its session's id.
+The manual's figures use the top-level `.env.example` of 28 GitHub repositories, such as documenso/documenso,
+firefly-iii/firefly-iii and sahat/hackathon-starter, each saved as `OWNER+NAME`. The transcripts are the longest for
+each of 273 sessions in the entire/checkpoints/v1 branch of entireio/cli, saved by session id.
 
-1. Each variable whose name looks like a secret's gets a made-up value of each kind, in each way of writing it. It is
-   missed if six characters of the value are left in a row. So are all other names, with a random value.
-2. The files' own lines are settings and placeholders, and should stay. A few have a real-looking secret.
-3. The prompts and answers of the transcripts should stay. `--show` prints what has changed, to be read.
+1. Each secret-looking variable gets a fake value of each kind, in each syntax. It counts as missed if six consecutive
+   characters remain. All other variables are tested with a random value.
+2. The files' original lines are settings and placeholders, and should be unchanged. A few have a realistic secret.
+3. The transcripts' prompts and answers should be unchanged. `--show` prints the changes for review.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _FRAMES = ("{}={}", "export {}='{}'", '  "{}": "{}",', "      {}: {}", "I set {}
 
 
 def make_values(name: str, chance: random.Random) -> dict[str, str]:
-    """Return a made-up value of each kind that such a name may have."""
+    """Return a fake value of each kind that suits this variable name."""
 
     def draw(characters: str, count: int) -> str:
         return "".join(chance.choices(characters, k=count))
@@ -65,7 +65,7 @@ def make_values(name: str, chance: random.Random) -> dict[str, str]:
 
 
 def measure_misses(names: list[str], mask: Mask) -> Iterator[tuple[str, int, list[str]]]:
-    """Yield for each kind of value how many were tried, and what is left of those that were missed."""
+    """Yield each kind of value with its number of trials and the masked text of each miss."""
     chance = random.Random(1)
     trials: defaultdict[str, list[tuple[str, str]]] = defaultdict(list)
     for name in names:
@@ -81,7 +81,7 @@ def _is_left(value: str, masked: str) -> bool:
 
 
 def read_messages(transcript: Path) -> Iterator[str]:
-    """Yield the texts of the person and the assistant, without those of tools."""
+    """Yield the user's and assistant's texts, skipping tool content."""
     for line in transcript.read_bytes().splitlines():
         with suppress(ValueError, LookupError, TypeError):
             content = json.loads(line)["message"]["content"]
@@ -89,7 +89,7 @@ def read_messages(transcript: Path) -> Iterator[str]:
 
 
 def list_changes(texts: set[str], mask: Mask) -> list[str]:
-    """Return the lines that masking changes, for each text that it changes."""
+    """Return the original lines that masking changes, grouped by text."""
     changes = []
     for text in sorted(texts):
         if (masked := mask(text)) != text:

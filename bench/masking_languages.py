@@ -1,13 +1,13 @@
-"""What masking misses, and what it takes wrongly, in other languages than English.
+"""Measure masking's misses and false positives in languages other than English.
 
     python -m bench.masking_languages DJANGO_WHEEL [--show]
 
-The texts are the translations in Django's wheel (`pip download --no-deps django`), which its community wrote. The
-manual's figures are from version 5.2.20. To measure another checkout, see `masking.py`.
+The texts are the community translations in Django's wheel (`pip download --no-deps django`). The manual's figures use
+version 5.2.20. To measure another checkout, see `masking.py`.
 
-1. Each language's labels for a password, an old one and a new one get a made-up password in ASCII, and one in the
-   letters of that language. It is missed if its digits are left.
-2. All translations should stay. So should those about passwords as the value of a key `password`, as in a JSON catalog.
+1. Each language's password labels (plain, old and new) get one fake ASCII password and one in that language's letters.
+   A password counts as missed if its digits remain.
+2. All translations should be unchanged, even password-related ones under a `password` key, as in a JSON catalog.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _DIGITS = "72914"
 
 
 def read_translations(wheel: Path, language: str) -> dict[str, str]:
-    """Return a language's translations by their English text."""
+    """Return a language's translations, keyed by English text."""
     translations: dict[str, str] = {}
     with zipfile.ZipFile(wheel) as archive:
         for name in archive.namelist():

@@ -1,4 +1,4 @@
-"""What the default model costs for a text, in integers and in floats, on one thread."""
+"""Measure the default model's single-threaded cost per text, with integers and floats."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _ROUNDS = 5
 
 
 def measure_model(_: Path) -> dict[str, float]:
-    """Return the CPU milliseconds for each text, by the kind of call and the precision."""
+    """Return the CPU milliseconds per text, by call kind and precision."""
     prepare(DEFAULT_MODEL, locate_model_cache())
     folder = folder_for(DEFAULT_MODEL, locate_model_cache())
     embedders = {name: OnnxEmbedder(folder, threads=1, integers=name == "int8") for name in PRECISIONS}

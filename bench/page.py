@@ -1,4 +1,4 @@
-"""The tables of `docs/reference/measurements.md`, made from the stored figures and checked by a test."""
+"""Generate the tables in `docs/reference/measurements.md` from the stored figures. A test checks them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _SPACE = {"open": "Resident memory then", "disk": "Disk"}
 
 
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
-    """Return the page with new tables between its comments. Each table names its release and machine."""
+    """Replace the tables between the page's marker comments. Each table states its release and machine."""
     peer_parts = [part for part in results if part.startswith("peers-")]
     tables = {
         "peers": format_peers(results, "cpu") + _describe_runs(results, peer_parts),
@@ -43,13 +43,13 @@ def update_tables(page: str, results: Mapping[str, Any]) -> str:
 
 
 def _describe_runs(results: Mapping[str, Any], parts: Iterable[str]) -> str:
-    """Return a table's caption, with each distinct release and machine of its parts."""
+    """Return a table caption listing the distinct releases and machines."""
     runs = {_RUN.format_map(results[part]["machine"]) for part in parts}
     return f"\n*Measured with {'; '.join(sorted(runs))}.*\n"
 
 
 def format_peers(results: Mapping[str, Any], clock: str) -> str:
-    """Return a column for each size and number of people: our time by this clock, and the ratio to each peer."""
+    """Tabulate our time on this clock and the ratio to each peer, by size and number of people."""
     sizes = sorted(int(part.removeprefix("peers-")) for part in results if part.startswith("peers-"))
     cases = {
         f"{size:,} / {int(people):,}": figures

@@ -1,7 +1,6 @@
-"""Compare mnemolog with what people would use instead: chromadb, mem0 and OpenAI's SQLiteSession.
+"""Compare mnemolog with the alternatives: chromadb, mem0 and OpenAI's SQLiteSession.
 
-They are installed beside the project's own packages, in `.venv/peers`, because some of them need other versions of the
-same libraries.
+They are installed separately in `.venv/peers`, because some need different versions of our dependencies.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ SIZES = (1_000, 10_000)
 
 
 def compare_peers(size: int, path: Path) -> dict[str, Figures]:
-    """Return the figures for so many memories, by the number of people who have them."""
+    """Return the figures for `size` memories, by number of people."""
     command = [str(install_peers()), "-m", "bench.side_by_side", str(path), str(size)]
     return dict(json.loads(subprocess.check_output(command, cwd=_ROOT)))  # noqa: S603 -- our own
 
 
 def install_peers(packages: Sequence[str] = PACKAGES, folder: str = "peers") -> Path:
-    """Return the Python that has all of them; the first time, install them."""
+    """Return the Python interpreter that has the peers, installing them on first use."""
     where = Path(sys.prefix) / folder
     python, marker_file = where / "bin" / "python", where / "packages"
     requirements = "\n".join(packages)

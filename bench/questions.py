@@ -1,4 +1,4 @@
-"""How the rules for questions without a subject err in both directions, on texts that others have written.
+"""Measure the misses and false positives of the rules for subjectless questions, on third-party texts.
 
     python -m bench.questions FOLDER [--tuning] [--show]
 
@@ -43,7 +43,7 @@ _ANY_DAY = re.compile(
     r"\b(?:to(?:day|night|morrow)|yesterday|weekend|(?:mon|tues|wednes|thurs|fri|satur|sun)day|\d\d?(?:st|nd|rd|th)"
     r"|this (?:morning|afternoon|evening)|(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)\w* \d+)\b"
 )
-"""Selects the questions that name a day, independently of the rules that are measured."""
+"""Selects questions that mention a day, independently of the rules under test."""
 _NOTICE_DAYS = 14
 
 
@@ -56,7 +56,7 @@ class Figure(NamedTuple):
 
 
 def read_json(path: Path) -> Any:
-    """Return a file's JSON, with or without a byte order mark."""
+    """Load a JSON file, with or without a byte order mark."""
     return json.loads(path.read_text("utf-8-sig"))
 
 
@@ -73,7 +73,7 @@ def read_business_turns(folder: Path, *, tuning: bool) -> list[dict[str, str]]:
 
 
 def read_chat_turns(folder: Path, *, tuning: bool) -> dict[str, list[str]]:
-    """Return the turns of people's chats by corpus, half of each for tuning."""
+    """Return human chat turns by corpus, using half of each for tuning."""
     half = slice(not tuning, None, 2)
     chats = map(read_json, sorted((folder / "realtalk").glob("*.json"))[half])
     sessions = [session for chat in chats for name, session in chat.items() if re.fullmatch(r"session_\d+", name)]
@@ -87,7 +87,7 @@ def read_chat_turns(folder: Path, *, tuning: bool) -> dict[str, list[str]]:
 
 
 def measure_questions(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield how often a question for an overview or for plans is missed, and how often other turns are taken."""
+    """Yield the miss and false positive rates for overview and plan questions."""
     wordings = (folder / f"wordings_{'tuning' if tuning else 'checking'}.txt").read_text("utf-8").splitlines()
     yield Figure("overview, missed", [text for text in wordings if not asks_for_overview(text)], len(wordings))
     clinc = read_clinc(folder, tuning=tuning)
@@ -107,7 +107,7 @@ def measure_questions(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_small_talk(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield how often Japanese small talk is judged unlike its English translation, and what is taken in Korean."""
+    """Yield how often Japanese small talk is classified differently from its translation, and the Korean matches."""
     turns = read_business_turns(folder, tuning=tuning)
     chatter = [turn["ja_sentence"] for turn in turns if is_small_talk(turn["en_sentence"])]
     others = [turn["ja_sentence"] for turn in turns if not is_small_talk(turn["en_sentence"])]
@@ -118,7 +118,7 @@ def measure_small_talk(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_bookings(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield how often a person's turn of Schema-Guided Dialogue is not found for its day, or found for another day."""
+    """Yield how often a Schema-Guided Dialogue user turn is missed for its day, or found for the wrong day."""
     coming = [_TODAY + timedelta(ahead) for ahead in range(_NOTICE_DAYS + 1)]
     turns: dict[str, set[date]] = {}
     for path in sorted((folder / "sgd" / ("dev" if tuning else "test")).glob("*.json")):
@@ -137,7 +137,7 @@ def measure_bookings(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_chat_plans(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield the sentences of people's chats that count as plans for a later day. Nobody has labelled these."""
+    """Yield the human chat sentences classified as plans for a later day. These are unlabelled."""
     turns = read_chat_turns(folder, tuning=tuning)["REALTALK"]
     later = [_TODAY + timedelta(ahead) for ahead in range(1, _NOTICE_DAYS + 1)]
     plans = [sentence for text in turns if (sentence := find_plan(text, _TODAY, later))]
@@ -145,7 +145,7 @@ def measure_chat_plans(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_languages(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield for each language how often a day within two weeks is missed or misread in Recognizers-Text's cases."""
+    """Yield each language's rate of missed or misread days within two weeks, using Recognizers-Text's cases."""
     for path in sorted((folder / "Specs").glob("*/DateParser.json")):
         missed: list[str] = []
         misread: list[str] = []

@@ -2,11 +2,11 @@
 
     python -m bench.residue [--events] [--conversations 400] [--due 10] [--users 40] [--beside CHECKOUT]
 
-With `--events`, sessions take the place of conversations, and the erasures of sessions and spaces count too.
+With `--events`, sessions replace conversations, and session and space erasures are also counted.
 
-The conversations go on at the same time, and are swept a month later, in a folder. Its records are those of Kafka, so
-they are measured in Kafka's encoding, uncompressed and without the tombstones, which compaction removes. The CPU time
-is that of the sweeper, the sequencer and the projector. `--beside` measures another release in alternating rounds.
+The conversations are interleaved in a folder, and swept a month later. The records are the same as on Kafka, so they
+are measured in Kafka's encoding, uncompressed and without tombstones, which compaction removes. CPU time covers the
+sweeper, sequencer and projector. `--beside` measures another release in alternating rounds.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def make_event(session: int, users: int) -> Command:
 
 
 async def fill(bench: Bench, options: argparse.Namespace) -> None:
-    """Set a policy of 30 days, and write to all conversations or sessions in turn."""
+    """Set a 30-day policy, and write to all conversations or sessions in turn."""
     await bench.say(SetRetention(target=Tenant(), parts=(RetentionChange(message_days=30),)))
     if options.events:
         await bench.all([make_event(number, options.users) for number in range(options.conversations)] * options.due)
@@ -61,7 +61,7 @@ async def fill(bench: Bench, options: argparse.Namespace) -> None:
 
 
 async def count_erasure_bytes(data: Path) -> int:
-    """Return the size of a folder's erasures as Kafka's records."""
+    """Return the size of a folder's erasures when encoded as Kafka records."""
     log = FolderFiles(data).log()
     size = offset = 0
     while records := await log.facts(0, offset, 1_000):
@@ -94,7 +94,7 @@ async def measure(data: Path, options: argparse.Namespace) -> dict[str, float]:
 
 
 def measure_in(checkout: Path) -> dict[str, float]:
-    """Run this file with the code of a checkout, and return its figures."""
+    """Run this file against a checkout, and return its figures."""
     command = [sys.executable, "-P", __file__, *sys.argv[1:], "--once"]
     output = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(checkout)})  # noqa: S603 -- this file
     return dict(json.loads(output))

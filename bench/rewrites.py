@@ -1,9 +1,9 @@
-"""Measure how long a steady writer waits in a large folder while guests erase and exit, and during the night's rewrite.
+"""Measure write stalls in a large folder while guests erase and exit, and during the nightly rewrite.
 
     python -m bench.rewrites [--megabytes 500] [--guests 5]
 
-This process holds the folder. The writer is another program, which takes turns with the model `hashing` and never
-retries. The exit code is 1 if a write has failed.
+This process holds the folder. The writer is a separate program that runs turns with the `hashing` model and never
+retries. The exit code is 1 if a write fails.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _PAUSE_SECONDS = 0.05
 
 
 class Turn(NamedTuple):
-    """When a turn began, how long it took, and its error if it has failed."""
+    """A turn's start time, duration and error, if any."""
 
     begun_at: float
     seconds: float
@@ -41,7 +41,7 @@ class Turn(NamedTuple):
 
 
 def fill_folder(folder: Path, megabytes: float, guests: int) -> None:
-    """Store long messages until the database has the size, and one memory for each guest to erase."""
+    """Fill the database to size with long messages, and add one memory for each guest to erase."""
     text = " ".join(sentences(_MESSAGE_SENTENCES, seed=1))
     with Memory(folder, model="hashing") as memory:
         for number in range(guests):
@@ -53,7 +53,7 @@ def fill_folder(folder: Path, megabytes: float, guests: int) -> None:
 
 
 def take_turns(folder: Path, started: Path, stop: Path) -> list[Turn]:
-    """Take one turn after another, from the creation of the file `started` until the file `stop` exists."""
+    """Create the file `started`, then run turns until the file `stop` exists."""
     turns = []
     with Memory(folder, model="hashing", patience=0) as memory:
         started.touch()
@@ -79,7 +79,7 @@ def forget_and_exit(folder: Path, user: str) -> None:
 
 
 def run_guests(folder: Path, guests: int) -> None:
-    """Start one program after another, each of which erases a person and exits."""
+    """Run a series of programs that each erase a person and exit."""
     for number in range(guests):
         guest = multiprocessing.get_context("spawn").Process(target=forget_and_exit, args=(folder, f"leaving-{number}"))
         guest.start()
@@ -90,7 +90,7 @@ def run_guests(folder: Path, guests: int) -> None:
 
 
 def pass_night(folder: Path) -> None:
-    """Let the holder believe that a night has passed since its last rewrite, and wait until it has rewritten."""
+    """Make the holder think that a night has passed since its last rewrite, and wait for the rewrite."""
     LastRunFile(folder / "last-rewrite").write(1)
     with closing(FolderFiles(folder).connection()) as database:
         wait_until(lambda: not sqlite_scrub.needs_rewrite(database))

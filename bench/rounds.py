@@ -1,4 +1,4 @@
-"""Time systems in turn, and compare them round by round."""
+"""Time systems in alternation, and compare them round by round."""
 
 from __future__ import annotations
 
@@ -9,15 +9,18 @@ from statistics import median
 from bench.systems import OURS
 
 Cost = dict[str, float]
-"""`cpu` and `wall` in milliseconds, `MiB`; for a peer also `cpu ratio` and `wall ratio`, its time divided by ours."""
+"""`cpu` and `wall` in milliseconds, and `MiB`.
+
+A peer also has `cpu ratio` and `wall ratio`, its time divided by ours.
+"""
 Figures = dict[str, dict[str, Cost]]
-"""By kind of work, then by system."""
+"""Keyed by kind of work, then by system."""
 CLOCKS = ("cpu", "wall")
 _AFTERMATH = 0.15
 
 
 def time_work(work: Callable[[int], object], items: int, round_: int) -> Cost:
-    """Return the time for each item. CPU time is that of all threads, with what they still do shortly afterwards."""
+    """Return the time per item. CPU time covers all threads, including brief background work afterwards."""
     cpu, begun = time.process_time(), time.perf_counter()
     work(round_)
     wall = time.perf_counter() - begun
@@ -26,12 +29,12 @@ def time_work(work: Callable[[int], object], items: int, round_: int) -> Cost:
 
 
 def read_cpu_seconds(*pids: int) -> float:
-    """Return the CPU time that these processes have used (Linux). A clock's id is that of `clock_getcpuclockid`."""
+    """Return these processes' total CPU time (Linux). Clock ids are computed as in `clock_getcpuclockid`."""
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
 
 def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference: str = OURS) -> dict[str, Cost]:
-    """Return each system's median cost in `count` rounds after a first one, and its median ratios to `reference`."""
+    """Return each system's median cost over `count` rounds after a warm-up, and its median ratios to `reference`."""
     names = list(turns)
     costs: dict[str, list[Cost]] = {name: [] for name in names}
     for round_ in range(count + 1):
@@ -50,7 +53,7 @@ def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference
 
 
 def _compute_ratios(rounds: Sequence[Cost], references: Sequence[Cost]) -> Cost:
-    """Return the median ratio for each unit, except where the reference cost nothing in some round.
+    """Return the median ratio for each unit, skipping units where the reference was ever 0.
 
     Another process' CPU time is counted in clock ticks, so short work can read as 0.
     """

@@ -1,7 +1,7 @@
-"""What shared memories find, and what they cost the person: `python -m bench.shared LOCOMO REALTALK OR-SHARC`.
+"""Measure the recall and cost of shared memories: `python -m bench.shared LOCOMO REALTALK OR-SHARC`.
 
-OR-ShARC's rules are shared beside people's chats. Each question is asked with the setting off, and with it on. With
-`--handbooks`, pages of public handbooks are measured too, in a folder of their own.
+OR-ShARC's rules are shared alongside people's chats. Each question is asked with sharing off and on. With
+`--handbooks`, public handbook pages are also measured, in a separate folder.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _Row = list[str]
 
 
 class _Store:
-    """A folder with the rules and people's chats, whose setting can be switched."""
+    """A folder with the rules and people's chats, in which sharing can be toggled."""
 
     def __init__(self, memory: Memory, folder: Path) -> None:
         self._memory = memory
@@ -58,7 +58,7 @@ class _Store:
         self._memory.wait_indexed(user=user)
 
     def measure_personal(self, corpus: str, chats: dict[str, Chat]) -> list[_Row]:
-        """Return how much evidence of people's questions is recalled, and how many of them get a shared line."""
+        """Return the evidence recall for personal questions, and how many of them get a shared line."""
         evidence: dict[bool, list[float]] = defaultdict(list)
         lines: dict[bool, list[float]] = defaultdict(list)
         for shared in (False, True):
@@ -77,7 +77,7 @@ class _Store:
         ]
 
     def measure_rules(self, label: str, user: str, questions: Sequence[tuple[str, str]]) -> _Row:
-        """Return how often the context of a question has its rule."""
+        """Return how often a question's context contains its rule."""
         self.switch(shared=True)
         found = [
             self._ids[SHARED, rule] in {item.id for item in self._memory.context(question, user=user).items}
@@ -88,7 +88,10 @@ class _Store:
     def measure_few(
         self, rules: dict[str, str], bare: Sequence[tuple[str, str]], personal: Sequence[str]
     ) -> list[_Row]:
-        """Return the same for agents with only a few rules, whose bar is lower. Each is asked others' questions too."""
+        """Like `measure_rules`, for agents with few rules, whose threshold is lower.
+
+        Each also gets others' questions.
+        """
         self.switch(shared=True)
         found, needless = [], []
         for start in range(0, min(len(bare), _FEW_RULES * _FEW_AGENTS), _FEW_RULES):
@@ -106,7 +109,7 @@ class _Store:
         ]
 
     def measure_cpu(self, user: str, questions: Sequence[str]) -> _Row:
-        """Return the CPU time of a turn. Blocks of questions take turns in which setting comes first."""
+        """Return the CPU time per turn, alternating which setting goes first in each block of questions."""
         seconds = {False: 0.0, True: 0.0}
         for block, start in enumerate(range(0, len(questions), _BLOCK_TURNS)):
             for shared in (True, False) if block % 2 else (False, True):
@@ -125,13 +128,13 @@ class _Store:
             talk.begin_turn(question).finish("I will look into that.")
         seconds = time.process_time() - start_time
 
-        talk.delete()  # The other setting must meet the same data.
+        talk.delete()  # Both settings must see the same data.
         self._memory.wait_indexed(user=user)
         return seconds
 
 
 def _read_questions(path: Path) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
-    """Return OR-ShARC's distinct questions with their rules: bare, and after the first situation that is given."""
+    """Return OR-ShARC's distinct questions with their rules, both alone and preceded by their first scenario."""
     situations: dict[tuple[str, str], str] = {}
     for line in path.read_bytes().splitlines():
         sample = json.loads(line)

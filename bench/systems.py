@@ -1,4 +1,4 @@
-"""The products that are compared, behind one interface. Each imports its library when it is opened.
+"""A common interface for the compared products. Each imports its library when opened.
 
 `python -m bench.systems NAME FOLDER MODEL PERSON PEOPLE` opens one, searches once, and prints its CPU time.
 """
@@ -21,7 +21,7 @@ HITS = 10
 
 
 class MemorySystem(Protocol):
-    """Stores memories and finds them."""
+    """Stores and searches memories."""
 
     def add(self, text: str, user: str) -> None:
         """Store a memory durably."""
@@ -33,7 +33,7 @@ class MemorySystem(Protocol):
 
 
 class Mnemolog:
-    """A folder that is open in this process, with the default settings."""
+    """An in-process folder with default settings."""
 
     def __init__(self, folder: Path) -> None:
         from mnemolog import Memory
@@ -49,7 +49,7 @@ class Mnemolog:
         self.memory.add_many([{"text": text} for text in texts], user=user)
 
     def search(self, query: str, user: str) -> Sequence[str]:
-        """Return the first ten texts, once all of the person's are embedded."""
+        """Return the top ten texts, once all of the person's texts are embedded."""
         while (hits := self.memory.search(query, user=user, limit=HITS)).missing:
             pass
         return [hit.text for hit in hits]
@@ -60,7 +60,7 @@ class Mnemolog:
 
 
 class ChromaPeer:
-    """A collection of chromadb. One that holds a single person is not `filtered`, which is much faster."""
+    """A chromadb collection. Single-person collections are not `filtered`, which is much faster."""
 
     def __init__(self, folder: Path, embedder: Embedder, *, filtered: bool = True) -> None:
         import chromadb
@@ -72,7 +72,7 @@ class ChromaPeer:
         self._filtered = filtered
 
     def insert(self, users: Sequence[str], texts: Sequence[str], vectors: Any) -> None:
-        """Store texts whose vectors are known."""
+        """Store texts with precomputed vectors."""
         self._memories.add(_make_ids(len(texts)), vectors, [{"user": user} for user in users], list(texts))
 
     def add(self, text: str, user: str) -> None:
@@ -84,7 +84,7 @@ class ChromaPeer:
         self.insert([user] * len(texts), texts, self._embedder.embed(texts))
 
     def search(self, query: str, user: str, *, filtered: bool = False) -> Sequence[str]:
-        """Return the first ten texts."""
+        """Return the top ten texts."""
         where = {"user": user} if filtered or self._filtered else None
         return list(self._memories.query(self._embed_queries([query]), n_results=HITS, where=where)["documents"][0])
 
@@ -114,7 +114,7 @@ class Mem0Peer:
         self._memory.embedding_model = Model()
 
     def insert(self, users: Sequence[str], texts: Sequence[str], vectors: Any) -> None:
-        """Store texts whose vectors are known."""
+        """Store texts with precomputed vectors."""
         payloads = [{"user_id": user, "data": text} for user, text in zip(users, texts, strict=True)]
         self._memory.vector_store.insert(vectors.tolist(), payloads, _make_ids(len(texts)))
 
@@ -123,7 +123,7 @@ class Mem0Peer:
         self._memory.add(text, user_id=user, infer=False)
 
     def search(self, query: str, user: str) -> Sequence[str]:
-        """Return the first ten texts."""
+        """Return the top ten texts."""
         response = self._memory.search(query, top_k=HITS, filters={"user_id": user}, threshold=0.0)
         return [hit["memory"] for hit in response["results"]]
 
@@ -148,7 +148,7 @@ def _search_once(name: str, folder: str, models: str, user: str, people: str) ->
     assert len(system.search("What does she drink?", user)) == HITS
     sys.stdout.write(f"{time.process_time()}\n")
     sys.stdout.flush()
-    sys.stdin.read()  # meanwhile, the parent looks at this process's memory
+    sys.stdin.read()  # wait while the parent measures this process's memory
     system.close()
 
 

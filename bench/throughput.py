@@ -1,9 +1,9 @@
-"""Measure how many turns a second one process serves on a folder, with one caller and with several at once.
+"""Measure one process's turns per second on a folder, with one caller and with several concurrent callers.
 
     python -m bench.throughput locomo10.json [--callers 1 4 16] [--messages 200] [--turns 160]
 
-Each caller is another person, with a history of `--messages`. No language model is asked, so turns follow each other at
-once. The time includes embedding the last answers.
+Each caller is a different person with `--messages` of history. No language model is called, so turns run back to back.
+The time includes embedding the last answers.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _ANSWER_LINES = 40
 
 
 class Texts(NamedTuple):
-    """Endless supplies of a public data set's chat lines and questions."""
+    """Endless iterators over a public data set's chat lines and questions."""
 
     lines: Iterator[str]
     questions: Iterator[str]
@@ -45,7 +45,7 @@ def read_texts(locomo: Path) -> Texts:
 
 
 async def take_turns(memory: AsyncMemory, texts: Texts, user: str, name: str, turns: int) -> None:
-    """Take turns as one person, three to a conversation, and wait until they are embedded."""
+    """Run one person's turns, three per conversation, and wait until they are embedded."""
     for number in range(turns):
         talk = memory.conversation(f"{name}-{number // 3}", user=user)
         turn = await talk.begin_turn(next(texts.questions))
@@ -55,7 +55,7 @@ async def take_turns(memory: AsyncMemory, texts: Texts, user: str, name: str, tu
 
 
 async def measure(folder: Path, texts: Texts, caller_counts: Sequence[int], messages: int, turns: int) -> None:
-    """Print a line for each number of callers, with its rate as a multiple of the first line's."""
+    """Print the rate for each number of callers, and its ratio to the first."""
     users = [f"person-{number}" for number in range(max(caller_counts))]
     async with AsyncMemory(folder) as memory:
         for user in users:

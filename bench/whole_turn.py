@@ -1,7 +1,7 @@
-"""The CPU time of a whole turn, beside what a developer would assemble instead: a vector store and a table of messages.
+"""Compare the CPU time of a whole turn with a hand-built alternative: a vector store and a message table.
 
 A turn stores the question, reads the last ten messages, searches the user's history, stores the answer, and makes both
-searchable. All sides have mnemolog's embedder, and take the same turns in alternating rounds.
+searchable. All systems use mnemolog's embedder, and run the same turns in alternating rounds.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _ROUNDS, _ROUND_TURNS = 7, 10
 _HITS = 20
 _CHAT_MESSAGES = 20
 _EMBEDDED_CHARACTERS = 250
-"""About as much of an answer as mnemolog embeds."""
+"""Roughly how much of an answer mnemolog embeds."""
 _SETTLING_SECONDS = 0.3
 _USER = "ann"
 
@@ -45,7 +45,7 @@ Vector = list[float]
 
 
 class Chroma:
-    """A collection of chromadb, with a document for each message."""
+    """A chromadb collection with one document per message."""
 
     def __init__(self, folder: Path, texts: list[str], vectors: list[Vector]) -> None:
         import chromadb
@@ -67,7 +67,7 @@ class Chroma:
 
 
 class Lance:
-    """A table of LanceDB with an index of words, and a row for each message."""
+    """A LanceDB table with a full-text index and one row per message."""
 
     def __init__(self, folder: Path, texts: list[str], vectors: list[Vector]) -> None:
         import lancedb
@@ -81,7 +81,7 @@ class Lance:
         self._table.add(_make_rows(texts, vectors))
 
     def search(self, text: str, vector: Vector) -> list[Any]:
-        """Return the user's best messages by words and meaning."""
+        """Return the user's best messages using hybrid search."""
         query = self._table.search(query_type="hybrid").vector(vector).text(text.replace('"', " "))
         return list(query.where(f"owner = '{_USER}'").limit(_HITS).to_list())
 
@@ -91,7 +91,7 @@ class Lance:
 
 
 class AssembledMemory:
-    """A vector store beside a table of messages in SQLite. It embeds each text once."""
+    """A vector store plus a SQLite message table. It embeds each text once."""
 
     def __init__(self, file: Path, store: Chroma | Lance, embedder: Embedder, answer_characters: int | None) -> None:
         self._store = store
@@ -103,7 +103,7 @@ class AssembledMemory:
         )
 
     def talk(self, chat: str, exchanges: Sequence[Exchange]) -> None:
-        """Take some turns."""
+        """Run some turns."""
         execute = self._database.execute
         for question, answer in exchanges:
             execute("SELECT text FROM messages WHERE chat = ? ORDER BY rowid DESC LIMIT 10", [chat]).fetchall()
@@ -121,7 +121,7 @@ class AssembledMemory:
         self._store.settle()
 
     def close(self) -> None:
-        """Close the table of messages."""
+        """Close the message table."""
         self._database.close()
 
 
@@ -136,13 +136,13 @@ class OurMemory:
         memory.wait_indexed(user=_USER)
 
     def talk(self, chat: str, exchanges: Sequence[Exchange]) -> None:
-        """Take some turns, and wait until the last one is searchable."""
+        """Run some turns, and wait until the last one is searchable."""
         for question, answer in exchanges:
             self._memory.conversation(chat, user=_USER).begin_turn(question).finish(answer)
         self._memory.wait_indexed(user=_USER)
 
     def settle(self) -> None:
-        """Let background work end, which would otherwise count for the next side."""
+        """Wait for background work, which would otherwise be charged to the next system."""
         time.sleep(_SETTLING_SECONDS)
 
 
@@ -168,7 +168,7 @@ def open_sides(folder: Path, history: list[str], exits: ExitStack) -> dict[str, 
 
 
 def compare_sides(sides: Mapping[str, Side], kind: str, texts: Sequence[str]) -> dict[str, Cost]:
-    """Return each side's cost of a turn. The `texts` are questions and answers in turn."""
+    """Return each system's cost per turn. `texts` alternates questions and answers."""
     exchanges = list(zip(texts[::2], texts[1::2], strict=False))
 
     def time_round(side: Side, number: int) -> Cost:

@@ -1,1 +1,1 @@
-"""Measure how rightly a model answers from what a memory recalls."""
+"""Measure how accurately a model answers from recalled memories."""

@@ -1,11 +1,11 @@
-"""Measure how rightly a model answers from what a memory recalls: `python -m bench.answers FOLDER --beam PATH 1 3`.
+"""Measure how accurately a model answers from recalled memories: `python -m bench.answers FOLDER --beam PATH 1 3`.
 
-A reader answers each question from its context alone, and a judge grades the answers without knowing their runs.
-FOLDER keeps all that is done, so the same command resumes after a break.
+A reader answers each question from its context alone, and a judge grades the answers blind. Progress is saved in
+FOLDER, so the same command resumes after an interruption.
 
-With `--url` and `--model`, an OpenAI-compatible endpoint reads and judges, with the key in OPENAI_API_KEY. Without, the
-tasks are written to FOLDER/tasks. Give each folder there to a model that has seen nothing else, and run the command
-again, until it prints the scores. The exit code is 3 while any task is open.
+With `--url` and `--model`, an OpenAI-compatible endpoint reads and judges, using the key in OPENAI_API_KEY. Otherwise,
+tasks are written to FOLDER/tasks. Give each subfolder to a fresh model, and rerun the command until it prints the
+scores. The exit code is 3 while tasks remain.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def parse_run(text: str) -> Run:
 
 
 def make_parser() -> argparse.ArgumentParser:
-    """Return the parser of the arguments."""
+    """Return the argument parser."""
     parser = argparse.ArgumentParser(
         prog="python -m bench.answers", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -68,7 +68,7 @@ def make_parser() -> argparse.ArgumentParser:
 
 
 def read_people(options: argparse.Namespace) -> list[Person]:
-    """Return the people that the arguments name. Raises OSError, LookupError or ValueError."""
+    """Load the people selected by the arguments. Raises OSError, LookupError or ValueError."""
     people: list[Person] = []
     for arguments, read in ((options.locomo, read_locomo_people), (options.beam, read_beam_people)):
         if arguments:
@@ -77,7 +77,7 @@ def read_people(options: argparse.Namespace) -> list[Person]:
 
 
 def claim_folder(options: argparse.Namespace) -> Record | None:
-    """Record what a folder's results depend on. Return the recorded arguments if they are others."""
+    """Record the arguments that a folder's results depend on. Return the earlier ones if they differ."""
     arguments = {name: getattr(options, name) for name in ("budget", "model", "judge", "readers")}
     arguments["beam"] = Path(options.beam[0]).resolve().name if options.beam else None
     path = options.folder / "arguments.json"
@@ -89,7 +89,7 @@ def claim_folder(options: argparse.Namespace) -> Record | None:
 
 
 def claim_questions(folder: Path, people: list[Person]) -> str | None:
-    """Record each question's text. Return an id that had another, since answers are kept by id."""
+    """Record each question's text. Return an id whose text has changed, since answers are stored by id."""
     asked = Journal(folder / "questions.jsonl")
     for question in (question for person in people for question in person.questions):
         if question.id not in asked.records:
@@ -104,13 +104,13 @@ def list_tools(run: Run) -> list[Record]:
     if run.system != "tool":
         return []
 
-    from mnemolog.domain.chat.look_ups import describe_tools  # The other runs also work with earlier releases.
+    from mnemolog.domain.chat.look_ups import describe_tools  # Other runs must also work with older releases.
 
     return describe_tools("chat_completions")
 
 
 def run_measure(options: argparse.Namespace, people: list[Person]) -> int:
-    """Do what can be done, and print the scores or the open tasks. Raises EndpointError."""
+    """Run all available work, and print the scores or remaining tasks. Raises EndpointError."""
     files = Files(options.folder / "tasks")
     key = os.environ.get("OPENAI_API_KEY", "")
     model = Endpoint(options.url, options.model, options.judge or options.model, key) if options.url else files
@@ -131,7 +131,7 @@ def run_measure(options: argparse.Namespace, people: list[Person]) -> int:
 
 
 def main() -> int:
-    """Check the arguments, and measure."""
+    """Validate the arguments, and run the benchmark."""
     parser = make_parser()
     options = parser.parse_args()
     if bool(options.url) != bool(options.model):
@@ -149,7 +149,7 @@ def main() -> int:
 
     if any(run.system == "lancedb" for run in options.runs) and not find_spec("lancedb"):
         python = install_peers([LANCEDB], "answer-peers")
-        return subprocess.call([python, "-m", "bench.answers", *sys.argv[1:]])  # noqa: S603 -- our own
+        return subprocess.call([python, "-m", "bench.answers", *sys.argv[1:]])  # noqa: S603 -- our own command
     try:
         return run_measure(options, people)
     except EndpointError as error:

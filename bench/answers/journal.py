@@ -1,4 +1,4 @@
-"""Keep finished work in files of JSON lines, so that a measure resumes after a break."""
+"""Store finished work in JSON Lines files, so that a benchmark can resume."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Record = dict[str, Any]
 
 
 def read_records(path: Path) -> dict[str, Record]:
-    """Return the records of a file by their `id`. A later one wins, and a torn or malformed line is skipped."""
+    """Return a file's records by `id`. Later records win, and truncated or malformed lines are skipped."""
     records = {}
     for line in path.read_bytes().splitlines() if path.exists() else ():
         with suppress(ValueError, TypeError, KeyError):
@@ -21,14 +21,14 @@ def read_records(path: Path) -> dict[str, Record]:
 
 
 class Journal:
-    """A file of records to which this program appends."""
+    """An append-only file of records."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self.records = read_records(path)
 
     def add(self, identifier: str, **fields: Any) -> None:
-        """Store a record. It begins a new line, in case the last one is torn."""
+        """Append a record on a new line, in case the last line was truncated."""
         self.records[identifier] = {"id": identifier, **fields}
         self._path.parent.mkdir(parents=True, exist_ok=True)
         with self._path.open("a", encoding="utf-8") as file:

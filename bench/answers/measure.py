@@ -1,4 +1,4 @@
-"""One measure in one folder: recall, read and grade whatever is not done yet."""
+"""Run the remaining recall, reading and grading steps for one benchmark folder."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ _QUESTIONS_OF_A_CHAT = 20
 
 
 class Run(NamedTuple):
-    """A system under a name of its own, which lets two releases share a folder."""
+    """A named system, so that two releases can share a folder."""
 
     name: str
     system: str
 
 
 class Measure:
-    """The questions of some people, and the contexts, answers and grades that a folder has for them."""
+    """A set of questions, with the contexts, answers and grades stored for them."""
 
     def __init__(self, folder: Path, people: Sequence[Person], model: Model, groups: int) -> None:
-        """The questions are dealt to `groups` readers of each run, and to as many judges."""
+        """The questions are divided among `groups` readers per run, and as many judges."""
         self._folder = folder
         self._asked = [(person, question) for person in people for question in person.questions]
         self._model = model
         self._groups = groups
 
     def read(self, run: Run, systems: Systems, tools: Sequence[Record]) -> None:
-        """Have each question of a run answered, as far as the model replies."""
+        """Ask the model each unanswered question of a run."""
         contexts = Journal(self._folder / "contexts" / f"{run.name}.jsonl")
         answers = self._open_answers(run)
         for person, question, group in self._iterate(f"{run.name}, reading", answers.records):
@@ -59,7 +59,7 @@ class Measure:
                 answers.add(question.id, answer=answer, tokens=tokens, calls=[step.arguments for step in steps])
 
     def grade(self, runs: Sequence[Run]) -> list[tuple[Question, dict[str, Score]]]:
-        """Have the answers graded. Return the scores of the questions that are graded in every run."""
+        """Grade the answers, and return the scores of questions that are graded in every run."""
         answers = {run.name: self._open_answers(run).records for run in runs}
         grades = Journal(self._folder / "grades.jsonl")
         scores: dict[str, tuple[Question, dict[str, Score]]] = {}
@@ -86,7 +86,7 @@ class Measure:
     def _converse(
         self, reading: Reading, systems: Systems, person: Person, question: Question
     ) -> tuple[str | None, list[Step]]:
-        """Run a reader's calls until it answers. Return the answer, or None if a reply is missing, and the steps."""
+        """Run a reader's tool calls until it answers. Return the answer (None if a reply is missing) and the steps."""
         turn: Turn | None = None
         with ExitStack() as stack:
             while (reply := self._model.read(reading)) and reply.calls:
@@ -96,9 +96,9 @@ class Measure:
         return reply.answer if reply else None, [step for steps in reading.rounds for step in steps]
 
     def _iterate(self, label: str, done_ids: Container[str]) -> Iterator[tuple[Person, Question, int]]:
-        """Yield the questions with their groups, and show how many of them the caller has put into `done_ids`.
+        """Yield the questions with their groups, and show progress based on `done_ids`.
 
-        Each group gets few questions about one person, so that one context can hardly help with another.
+        Each group gets few questions per person, so that one context rarely helps with another question.
         """
         done = 0
         for place, (person, question) in enumerate(self._asked):
@@ -112,7 +112,7 @@ class Measure:
 
 
 def _identify(question: Question, answer: str) -> str:
-    """Return an id that does not reveal the answer's run. Equal answers share it, and so their grade."""
+    """Return an id that hides the answer's run. Identical answers share an id, and therefore a grade."""
     return hashlib.sha256(ascii((question, answer)).encode()).hexdigest()[:8]
 
 

@@ -1,4 +1,4 @@
-"""The reader and the judge: a model behind an OpenAI-compatible endpoint, or any model that reads and writes files."""
+"""Reader and judge models, accessed through an OpenAI-compatible endpoint or through files."""
 
 from __future__ import annotations
 
@@ -49,21 +49,21 @@ A task may have several answers. Grade each alone, in a line with the answer's o
 
 
 class Reply(NamedTuple):
-    """A reader's answer, or else the arguments of its calls as JSON texts."""
+    """A reader's answer, or the JSON arguments of its tool calls."""
 
     answer: str = ""
     calls: Sequence[str] = ()
 
 
 class Step(NamedTuple):
-    """A call of the tool, and its result."""
+    """A tool call and its result."""
 
     arguments: str
     result: str
 
 
 class Reading(NamedTuple):
-    """What a reader has for its next reply. `group` names the reader, and each round has the steps of one reply."""
+    """The input for a reader's next reply. `group` identifies the reader, and each round has one reply's steps."""
 
     id: str
     group: str
@@ -74,23 +74,23 @@ class Reading(NamedTuple):
 
 
 class Model(Protocol):
-    """Reads and grades. What it has not done yet, or has done in a wrong form, is left out and asked again."""
+    """Reads and grades. Missing or malformed results are omitted and requested again."""
 
     def read(self, reading: Reading) -> Reply | None:
         """Return the next reply to a question."""
         ...
 
     def grade(self, group: str, question: Question, answers: Mapping[str, str]) -> dict[str, Any]:
-        """Return the points of answers, by their ids."""
+        """Return each answer's points, keyed by id."""
         ...
 
 
 class EndpointError(Exception):
-    """The endpoint has not answered. What was done so far is kept."""
+    """The endpoint did not respond. Progress so far is saved."""
 
 
 class Endpoint:
-    """A model that speaks OpenAI's Chat Completions."""
+    """A model with an OpenAI Chat Completions API."""
 
     def __init__(self, url: str, reader: str, judge: str, key: str) -> None:
         self._url = f"{url.rstrip('/')}/chat/completions"
@@ -117,20 +117,20 @@ class Endpoint:
         return Reply(message.get("content") or "", arguments if reading.may_call else ())
 
     def grade(self, group: str, question: Question, answers: Mapping[str, str]) -> dict[str, Any]:  # noqa: ARG002 -- one judge has all groups
-        """Return the points of answers, by their ids. Each is graded alone. Raises EndpointError."""
+        """Grade each answer separately, and return its points by id. Raises EndpointError."""
         form = f"End with a JSON list of {len(question.points)} numbers, one for each point."
         grades: dict[str, Any] = {}
         for identifier, answer in answers.items():
             task = f"{format_points(question)}\nANSWER: {answer}\n\n{form}"
             messages = [{"role": "system", "content": GRADING}, {"role": "user", "content": task}]
             text = self._complete({"model": self._judge, "messages": messages}).get("content") or ""
-            grades[identifier] = text  # A reply without a list is reported as a wrong grade.
+            grades[identifier] = text  # A reply without a list is reported as an invalid grade.
             with suppress(IndexError, ValueError):
                 grades[identifier] = json.loads(re.findall(r"\[[\d\s.,]+\]", text)[-1])
         return grades
 
     def _complete(self, body: Record) -> Record:
-        """Return the model's message. An outage or a rate limit is retried."""
+        """Return the model's message, retrying after outages and rate limits."""
         for delay in (0, *RETRY_DELAYS):
             time.sleep(delay)
             try:
@@ -149,9 +149,9 @@ class Endpoint:
 
 
 class Files:
-    """A folder for each reader and judge, with instructions, pages of tasks, and the replies that it appends.
+    """A folder per reader and judge, containing instructions, task pages and replies.
 
-    Pages are only added, so that one reader can go on while another's replies are collected.
+    Pages are append-only, so one reader can continue while another's replies are collected.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -179,7 +179,7 @@ class Files:
         return None
 
     def grade(self, group: str, question: Question, answers: Mapping[str, str]) -> dict[str, Any]:
-        """Return the points of the answers that the judge has graded, by their ids."""
+        """Return the points of the graded answers, keyed by id."""
         replies = self._read_replies(group)
         if open_ids := sorted(answers.keys() - replies.keys()):  # The ids are hashes, so this mixes the runs.
             lines = [f"ANSWER {identifier}: {answers[identifier]}" for identifier in open_ids]
@@ -188,7 +188,7 @@ class Files:
         return {identifier: replies[identifier].get("points") for identifier in answers if identifier in replies}
 
     def write_pages(self) -> dict[Path, list[str]]:
-        """Write the tasks that no page has yet. Return the ids of the tasks that each folder has to do."""
+        """Write new tasks to pages, and return each folder's open task ids."""
         for group, tasks in self._waiting.items():
             folder = self._folder / group
             folder.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The chats and questions to measure, from the public data that `bench/README.md` names."""
+"""Benchmark chats and questions, from the public data listed in `bench/README.md`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LOCOMO_QUESTIONS = 40
 
 
 class Question(NamedTuple):
-    """A question, and the points that a right answer makes. Its id is like "beam3-17", and begins with its person."""
+    """A question, and the points that a correct answer makes. Its id starts with its person, as in "beam3-17"."""
 
     id: str
     kind: str
@@ -25,7 +25,7 @@ class Question(NamedTuple):
 
     @property
     def user(self) -> str:
-        """The person who asks."""
+        """The person asking."""
         return self.id.rpartition("-")[0]
 
     @property
@@ -62,7 +62,7 @@ def read_locomo_people(path: Path, numbers: Iterable[int]) -> Iterator[Person]:
 
 
 def read_beam_people(folder: Path, numbers: Iterable[int]) -> Iterator[Person]:
-    """Yield chats of one of BEAM's folders, such as `chats/100K`, each with all of its questions."""
+    """Yield chats with all their questions from a BEAM folder, such as `chats/100K`."""
     for number in numbers:
         user = f"beam{number}"
         kinds = json.loads((folder / f"{number}/probing_questions/probing_questions.json").read_bytes())
@@ -74,7 +74,7 @@ def read_beam_people(folder: Path, numbers: Iterable[int]) -> Iterator[Person]:
 
 
 def replace_questions(people: Iterable[Person], path: Path) -> list[Person]:
-    """Return the people with the questions of a file of JSON lines, each with `id`, `question` and `points`."""
+    """Replace the people's questions with those in a JSON Lines file with `id`, `question` and `points`."""
     lines = [json.loads(line) for line in path.read_bytes().splitlines() if line.strip()]
     for line in lines:
         if not isinstance(line["points"], list) or not line["points"]:

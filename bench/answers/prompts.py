@@ -1,4 +1,4 @@
-"""What the reader and the judge are told. Neither learns which system a context or an answer is from."""
+"""Prompts for the reader and judge. Neither is told which system produced a context or answer."""
 
 from __future__ import annotations
 

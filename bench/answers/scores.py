@@ -1,4 +1,4 @@
-"""Turn grades into a table: each run's mean by kind of question, and how far the runs differ."""
+"""Tabulate each run's mean grade by question kind, and the differences between runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NORMAL_95 = 1.96
 
 
 class Score(NamedTuple):
-    """The share of its points that an answer makes, and the tokens and calls that it took."""
+    """The fraction of points that an answer earned, and the tokens and calls that it used."""
 
     share: float
     tokens: int

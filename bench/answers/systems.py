@@ -1,4 +1,4 @@
-"""What a reader gets: nothing, the chunks that LanceDB finds, or mnemolog's context, with or without its tool."""
+"""The systems being compared: no memory, LanceDB chunks, and mnemolog's context with or without its tool."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from mnemolog.settings.settings import Settings
 SYSTEMS = ("none", "lancedb", "mnemolog", "tool")
 _CHUNK_CHARACTERS = 700
 _CHUNK_TOKENS = 100
-"""Few chunks have fewer tokens, so a search for one per this many fills a budget."""
+"""Few chunks are smaller than this, so requesting one per this many tokens fills the budget."""
 _ASKING = "asking"
-"""The conversation in which a question is asked. It is erased afterwards, so that no later question recalls it."""
+"""The conversation used for questions. It is erased after each one, so that later questions cannot recall it."""
 
 
 class Systems:
-    """Recalls for the people of one measure. A person's history is stored when it is first needed."""
+    """Recalls context for a benchmark's people, storing each history on first use."""
 
     def __init__(self, folder: Path, budget: int, stack: ExitStack) -> None:
         self._folder = folder
@@ -63,13 +63,13 @@ class Systems:
         return self._stack.enter_context(Memory(self._folder / "memory"))
 
     def _prepare(self, person: Person) -> None:
-        """Store a person's history, unless it is complete, and wait for its vectors."""
+        """Store a person's history if needed, and wait for its vectors."""
         if person.user in self._prepared:
             return
 
         memory = self._memory.for_user(person.user)
         if person.user not in self._filled.records:
-            memory.forget()  # A run may have broken off here.
+            memory.forget()  # An earlier run may have been interrupted here.
             for name, turns in groupby(person.turns, lambda turn: turn.conversation):
                 messages = [
                     {"role": turn.role, "name": turn.name, "text": turn.text.strip() or "…", "created": turn.created}
@@ -101,7 +101,7 @@ class Systems:
 
 
 def make_chunks(person: Person) -> list[str]:
-    """Return a person's conversations in dated pieces, as a program would store them in a vector database."""
+    """Split a person's conversations into dated chunks, as a program would for a vector database."""
     chunks = []
     for (_, day), turns in groupby(person.turns, lambda turn: (turn.conversation, turn.created.date())):
         transcript = " ".join(f"{turn.name or turn.role}: {turn.text}" for turn in turns)
@@ -110,7 +110,7 @@ def make_chunks(person: Person) -> list[str]:
 
 
 def run_calls(turn: Turn, calls: Sequence[str]) -> list[Step]:
-    """Store a reply with these arguments for the tool, and return each call with its result."""
+    """Store a reply that calls the tool with these arguments, and return each call with its result."""
     name = turn.tools[0]["function"]["name"]
     tool_calls = [
         {"id": f"call_{len(turn.messages)}_{place}", "type": "function", "function": {"name": name, "arguments": text}}

@@ -1,1 +1,1 @@
-"""How many innocent answers an undo or an erasure takes, and how many echoes it misses, on public data."""
+"""Measure false positives and misses in echo detection for undos and erasures, on public data."""

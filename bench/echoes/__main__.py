@@ -1,7 +1,7 @@
-"""Measure the rule for echoes in both directions: `python -m bench.echoes FOLDER`.
+"""Measure the echo rule's false positives and misses: `python -m bench.echoes FOLDER`.
 
-FOLDER has a bare clone of each repository that `sources.py` names. The rule was tuned on half 0 of the data, and the
-manual states the rates of half 1.
+FOLDER contains a bare clone of each repository listed in `sources.py`. The rule was tuned on half 0 of the data, and
+the manual reports the rates for half 1.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _COLUMNS = {
 
 
 def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Probe, set[int], set[int]]]:
-    """Store a history, and yield each probe with the rows that its plan takes, and those that it marks as possible."""
+    """Store a history, and yield each probe with the rows that its plan removes and those marked as possible."""
     stored: list[Any] = []
     for row in history.rows:
         if row.role in {"memory", "change"}:

@@ -1,8 +1,8 @@
-"""Build people's histories in which it is known which answers repeat what.
+"""Build histories in which it is known which answers repeat which sources.
 
-An *innocent* answer was written without a source, but is stored as having been given it. An *echo* is an answer that
-its data set wrote from the source. `statements.jsonl` and `chains.jsonl` are model-written and model-labelled, and both
-halves have them.
+An *innocent* answer was written without a source, but is stored as if the source were in its prompt. An *echo* is an
+answer that was written from the source. `statements.jsonl` and `chains.jsonl` are model-written and model-labelled, and
+are used in both halves.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ ERASURE_ONLY = ("erasure",)
 
 
 class Row(NamedTuple):
-    """A message; or by its role a "memory", or the arguments of a "call". `given` has numbers of earlier rows.
+    """A message, a "memory" or a "call" with its arguments, depending on `role`. `given` lists earlier row numbers.
 
-    A "change" is a new text for the memory that it is given.
+    A "change" replaces the text of the memory in `given`.
     """
 
     role: str
@@ -36,7 +36,7 @@ class Row(NamedTuple):
 
 
 class Probe(NamedTuple):
-    """An erasure of a row, or an undo of its conversation, with the rows that it should take and should leave."""
+    """An erasure of a row or an undo of its conversation, with the rows that it should remove and keep."""
 
     correction: str
     source: int
@@ -45,7 +45,7 @@ class Probe(NamedTuple):
 
 
 class History:
-    """One person's rows in their order, and the plans to make."""
+    """One person's rows in order, and the probes to run."""
 
     def __init__(self, name: str, earlier_turns: Iterable[Turn] = ()) -> None:
         self.name = name
@@ -55,7 +55,7 @@ class History:
             self.add_turn(turn, conversation=f"history{len(self.rows) // 10}")
 
     def add_row(self, role: str, text: str, conversation: str = "", given: Iterable[int] = ()) -> int:
-        """Add a row, by default in a conversation of its own, and return its number."""
+        """Add a row, in its own conversation by default, and return its number."""
         self.rows.append(Row(role, text[:_MESSAGE_CHARACTERS], conversation or f"t{len(self.rows)}", list(given)))
         return len(self.rows) - 1
 
@@ -71,12 +71,12 @@ class History:
         innocent: Iterable[int],
         corrections: Iterable[str] = ("erasure", "undo"),
     ) -> None:
-        """Ask for plans that take back a row."""
+        """Add probes that erase or undo a row."""
         self.probes += [Probe(correction, source, set(echoes), set(innocent)) for correction in corrections]
 
 
 def build_histories(folder: Path, half: int) -> Iterator[History]:
-    """Yield the histories of one half of the data in which answers were given their sources."""
+    """Yield the histories for one half of the data, in which answers record their sources."""
     chats = read_everyday_chats(folder / "PrefEval", half)
     beam_chats = [f"chats/100K/{number}" for number in range(1 + 2 * half, 20, 4)]
     advice = [
@@ -95,13 +95,13 @@ def build_histories(folder: Path, half: int) -> Iterator[History]:
 
 
 def read_everyday_chats(repository: Path, half: int) -> list[Turn]:
-    """Return PrefEval's filler turns, which are about no preference."""
+    """Return PrefEval's filler turns, which mention no preference."""
     fillers = load_json(repository, "benchmark_dataset/filtered_inter_turns.json")[half::2]
     return [turn for filler in fillers for turn in list_turns(filler["conversation"])]
 
 
 def read_preferences(repository: Path, half: int) -> list[list[dict[str, str]]]:
-    """Return by topic the cases in which a model was reminded of a preference, and says so."""
+    """Return the cases in which a model refers to a preference that it was reminded of, grouped by topic."""
     folder = "SFT/single_pref_remind"
     topics = run_git(repository, "ls-tree", "--name-only", f"HEAD:{folder}").decode().split()[half::2]
     by_topic = [load_json(repository, f"{folder}/{topic}/mistral8x7b_{topic}_2turn.json") for topic in topics]
@@ -134,7 +134,7 @@ def _build_coding(repository: Path, half: int, dice: Random) -> History:
 
 
 def _build_preferences(repository: Path, half: int, chats: list[Turn], dice: Random) -> Iterator[History]:
-    """An answer refers to a preference. The other answers are about other topics."""
+    """Build histories in which one answer refers to a preference, and the others cover other topics."""
     by_topic = read_preferences(repository, half)
     for number in range(14):
         age, length = (("young", 20), ("young", 20), ("old", 115))[number % 3]
@@ -150,7 +150,7 @@ def _build_preferences(repository: Path, half: int, chats: list[Turn], dice: Ran
 
 
 def _build_beam(repository: Path, folders: list[str], chats: list[Turn], dice: Random) -> Iterator[History]:
-    """The ideal answers to questions about one message of a long chat."""
+    """Build histories from the ideal answers to questions about one message in a long chat."""
     for folder in folders:
         history = History("BEAM")
         rows = {
@@ -173,7 +173,7 @@ def _build_beam(repository: Path, folders: list[str], chats: list[Turn], dice: R
 
 
 def _build_locomo(repository: Path, half: int, chats: list[Turn], dice: Random) -> Iterator[History]:
-    """The short answers to questions about a single fact, with one message as evidence."""
+    """Build histories from short answers to single-fact questions with one evidence message."""
     single_hop = 4
     for sample in load_json(repository, "data/locomo10.json")[:5][half::2]:
         history = History("LoCoMo")
@@ -199,7 +199,7 @@ def _add_answers(history: History, echoes: list[tuple[int, Turn]], innocent: lis
 
 
 def _build_chinese(repository: Path, dice: Random) -> Iterator[History]:
-    """An assistant restates a request, and the innocent answers are those to another person. Halves may overlap."""
+    """An assistant restates a request, and the innocent answers are from another person's chat. Halves may overlap."""
 
     def read_chats(person: str, first_action: str | None = None) -> list[list[Turn]]:
         chats = [
@@ -238,7 +238,7 @@ def _read_cases(name: str) -> list[dict[str, str]]:
 
 
 def _build_written(chats: list[Turn], dice: Random) -> Iterator[History]:
-    """Each statement in a new store, an old one, and one where it was said before. Innocent answers share a word."""
+    """Put each statement in a new store, an old one, and one that already has it. Innocent answers share a word."""
     old, repeated = (History("written", dice.sample(chats, count)) for count in (100, 20))
     for case in _read_cases("statements.jsonl"):
         repeated.add_turn((case["statement"], case["echo"]))

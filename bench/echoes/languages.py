@@ -18,7 +18,7 @@ from bench.echoes.sources import Turn, load_json
 _XQUAD = {"en": "English", "ar": "Arabic", "hi": "Hindi", "ru": "Russian", "th": "Thai", "vi": "Vietnamese"}
 _SENTENCE_END = re.compile("[.!?] |[\u0964\u3002]|\\[SEP\\]")
 _REACH = 80
-"""So many characters on each side of an answer belong to its sentence at most. Thai has no full stop."""
+"""The maximum sentence length on each side of an answer, in characters. Thai has no full stop."""
 _EARLIER_TURNS = (0, 0, 60) * 2
 """For each history: two new stores, then an old one."""
 _SOURCES, _INNOCENT_ANSWERS = 10, 20
@@ -26,7 +26,7 @@ _LEAST_CHARACTERS = 15
 
 
 class Case(NamedTuple):
-    """A question, its short answer, and the sentence and paragraph that have the answer."""
+    """A question, its short answer, and the sentence and paragraph containing the answer."""
 
     question: str
     answer: str
@@ -67,20 +67,20 @@ def _build_articles(name: str, articles: list[Any], dice: Random) -> Iterator[Hi
 
 
 def make_case(paragraph: str, entry: Any) -> Case:
-    """Return the case of one question about a paragraph."""
+    """Build a case from one question about a paragraph."""
     answer = entry["answers"][0]
     start = answer["answer_start"]
     end = start + len(answer["text"])
     before = _SENTENCE_END.split(paragraph[max(0, start - _REACH) : start])[-1]
     after = _SENTENCE_END.split(paragraph[end : end + _REACH])[0]
-    # A cut at the reach may fall within a word.
+    # Cutting at `_REACH` may split a word.
     before = before.split(" ", 1)[-1] if len(before) == _REACH else before
     after = after.rsplit(" ", 1)[0] if len(after) == _REACH else after
     return Case(entry["question"], answer["text"], f"{before}{answer['text']}{after}".strip(), paragraph)
 
 
 def _build_dialogues(dialogues: list[Any], dice: Random) -> Iterator[History]:
-    """An innocent answer is one to four utterances of another dialogue, and its question is the one before them."""
+    """Each innocent answer is one to four utterances from another dialogue, with the preceding one as its question."""
     scenes = [[line["ja_sentence"] for line in dialogue["conversation"]] for dialogue in dialogues]
 
     def choose_turn(lines: list[str]) -> Turn:

@@ -1,4 +1,4 @@
-"""Build conversations whose later messages record nothing as given: distant answers, and the steps of tool loops."""
+"""Build conversations whose later messages record no sources: distant answers and tool loop steps."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from bench.echoes.sources import list_transcripts, load_json, read_steps
 
 _CHAT = "chat"
 _FILLER_TURNS = 6
-"""These put an answer beyond the five turns in which no margin applies."""
+"""These push an answer past the first five turns, where no margin applies."""
 _CODING_SESSIONS, _LEAST_ANSWERS, _MOST_STEPS = 20, 5, 30
 _DIALOGUES = 60
 
 
 def build_later_messages(folder: Path, half: int) -> Iterator[History]:
-    """Yield the histories of one half of the data."""
+    """Yield the histories for one half of the data."""
     yield from _build_distant_preferences(folder / "PrefEval", half, Random(half))
     yield from _build_service_calls(folder / "SGD", half, Random(half))
     yield from _build_coding(folder / "cli", half, Random(half))
@@ -43,7 +43,7 @@ def _build_distant_preferences(repository: Path, half: int, dice: Random) -> Ite
 
 
 def _build_service_calls(repository: Path, half: int, dice: Random) -> Iterator[History]:
-    """A person names a value, and later calls and results have it. Another dialogue's steps follow, as innocent."""
+    """A user mentions a value that appears in later calls and results. Another dialogue's steps are innocent."""
     dialogues = [
         dialogue
         for number in range(1 + half, 8, 2)
@@ -64,7 +64,7 @@ def _build_service_calls(repository: Path, half: int, dice: Random) -> Iterator[
 
 
 def _add_dialogue(history: History, dialogue: Any) -> tuple[dict[int, list[str]], list[int]]:
-    """Add a dialogue, and return the values that the data set marks in each of the person's rows, and the steps."""
+    """Add a dialogue, and return the annotated values in each user row, and the tool steps."""
     values, steps = {}, []
     for turn in dialogue["turns"]:
         for frame in turn["frames"]:
@@ -79,9 +79,9 @@ def _add_dialogue(history: History, dialogue: Any) -> tuple[dict[int, list[str]]
 
 
 def _build_coding(repository: Path, half: int, dice: Random) -> Iterator[History]:
-    """A session's last prompt is moved before its earlier answers, or its steps, which were written without it.
+    """Move a session's last prompt before its earlier answers or steps, which were written without it.
 
-    They are about the same work, and the prompt may itself repeat them, so this is the hardest kind of innocence.
+    They concern the same work, and the prompt may repeat them, so these are the hardest innocent cases.
     """
     blobs = list_transcripts(repository, half)
     sessions = (read_steps(repository, blob) for blob in dice.sample(blobs, len(blobs)))

@@ -1,9 +1,8 @@
-"""Build histories in which one part of a memory was changed, and that change is undone.
+"""Build histories in which part of a memory is changed and the change is then undone.
 
-A memory is a paragraph of XQuAD. Its wrong version is the original, and the true one has another answer of the data
-set in place of one answer. The echoes are that answer and its sentence. The innocent answers were given the wrong
-version, too, but repeat only what still holds: the corrected sentence, and the answers to the paragraph's other
-questions, each alone and within its sentence.
+A memory is an XQuAD paragraph. The original is the wrong version, and the true version replaces one answer with another
+from the data set. The echoes are that answer and its sentence. Innocent answers also saw the wrong version, but repeat
+only what is still true: the corrected sentence, and the answers to the other questions, alone and in their sentences.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ _LONGEST_PART = 30
 
 
 def build_partial_changes(folder: Path, half: int) -> Iterator[History]:
-    """Yield the histories of one half of the articles: one for each paragraph and kind of part."""
+    """Yield the histories for one half of the articles, one per paragraph and kind of change."""
     articles = load_json(folder / "xquad", "xquad.en.json")["data"][half::2]
     by_paragraph = [
         [make_case(paragraph["context"], entry) for entry in paragraph["qas"]]
@@ -39,7 +38,7 @@ def build_partial_changes(folder: Path, half: int) -> Iterator[History]:
 
 
 def _is_part(case: Case, *, is_figure: bool) -> bool:
-    """Tell whether an answer is short, stands once in its paragraph, and is of this kind."""
+    """Return whether an answer is short, occurs once in its paragraph, and is of this kind."""
     has_digit = any(character.isdigit() for character in case.answer)
     return has_digit == is_figure and len(case.answer) <= _LONGEST_PART and case.paragraph.count(case.answer) == 1
 

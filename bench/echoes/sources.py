@@ -1,4 +1,4 @@
-"""Read the public data, from bare clones in one folder. Each set belongs to its authors, under their licence.
+"""Read public data sets from bare clones in one folder. Each belongs to its authors, under their licence.
 
 - `cli`: github.com/entireio/cli, whose developers publish their coding agents' transcripts.
 - `PrefEval`: github.com/amazon-science/PrefEval.
@@ -31,7 +31,7 @@ _DEVELOPER = re.compile(rb'"cwd":"/[^/"]+/([^/"]+)')
 
 
 class Event(NamedTuple):
-    """A prompt or an answer of a transcript; or, with the role "call" or "tool", a tool's arguments or result."""
+    """A transcript's prompt or answer, or a tool's arguments (role "call") or result (role "tool")."""
 
     time: str
     id: str
@@ -45,7 +45,7 @@ def run_git(repository: Path, *arguments: str) -> bytes:
 
 
 def load_json(repository: Path, path: str) -> Any:
-    """Return a file of the newest commit."""
+    """Load a JSON file from the latest commit."""
     return json.loads(run_git(repository, "show", f"HEAD:{path}"))
 
 
@@ -55,7 +55,7 @@ def strip_marker(text: str) -> str:
 
 
 def list_turns(messages: Iterable[Mapping[str, str]]) -> list[Turn]:
-    """Return each question that an answer follows, with that answer."""
+    """Return the (question, answer) pairs in a list of messages."""
     texts = [(message["role"], strip_marker(message["content"]).strip()) for message in messages]
     return [
         (question, answer)
@@ -65,12 +65,13 @@ def list_turns(messages: Iterable[Mapping[str, str]]) -> list[Turn]:
 
 
 def read_transcripts(repository: Path, rank: int) -> list[list[Event]]:
-    """Return the conversations of the developer who has the most (0), or the second most (1), oldest first."""
+    """Return the conversations of the most (0) or second most (1) active developer, oldest first."""
     conversations = []
     event_ids: set[str] = set()
     blobs = list_transcripts(repository, rank)
     for events in sorted(_list_events(run_git(repository, "cat-file", "blob", blob)) for blob in blobs):
-        conversations.append([event for event in events if event.id not in event_ids])  # A resumed one repeats them.
+        # Resumed conversations repeat events.
+        conversations.append([event for event in events if event.id not in event_ids])
         event_ids |= {event.id for event in events}
     return [events for events in conversations if events]
 
@@ -93,12 +94,12 @@ def read_steps(repository: Path, blob: str) -> list[Event]:
 
 @cache
 def list_transcripts(repository: Path, rank: int) -> list[str]:
-    """Return the blobs with the transcripts of the developer who has the most (0), or the second most (1)."""
+    """Return the transcript blobs of the most (0) or second most (1) active developer."""
     entries = map(str.split, run_git(repository, "ls-tree", "-r", "-l", _TRANSCRIPT_BRANCH).decode().splitlines())
     sizes = {entry[2]: int(entry[3]) for entry in entries if entry[-1].endswith("full.jsonl") and entry[3].isdigit()}
     by_developer: dict[bytes, list[str]] = defaultdict(list)
     sessions = set()
-    for blob in sorted(sizes, key=lambda blob: (-sizes[blob], blob)):  # The longest copy of a session is the last.
+    for blob in sorted(sizes, key=lambda blob: (-sizes[blob], blob)):  # A session's longest copy is its latest.
         transcript = run_git(repository, "cat-file", "blob", blob)
         session = _SESSION.search(transcript[-20_000:]) or _SESSION.search(transcript)
         if session and session[1] not in sessions and (developer := _DEVELOPER.search(transcript)):

@@ -1,7 +1,7 @@
 """Measure what learning stores: `python -m bench.learning FOLDER --url URL --model NAME`.
 
-FOLDER has a bare clone of each repository that `stories.py` names. The endpoint speaks OpenAI's protocol, and its key
-is read from MNEMOLOG_EXTRACT_KEY. The labels are patterns, so read the printed memories, too.
+FOLDER contains a bare clone of each repository listed in `stories.py`. The endpoint must be OpenAI-compatible, and its
+key is read from MNEMOLOG_EXTRACT_KEY. The labels are only patterns, so also read the printed memories.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ _MEASURES = ("stories", "pairs", "guards")
 
 
 def measure_story(memory: Memory, user: str, pieces: Sequence[Piece]) -> Counter[str]:
-    """Learn one person's chats in turn, and count what is stored and what is retired."""
+    """Learn one person's chats in order, and count the stored and retired memories."""
     counts = Counter[str]()
-    holders: dict[str, set[str]] = {}  # for each true fact that was learned, the memories that state it
+    holders: dict[str, set[str]] = {}  # learned true fact -> ids of the memories that state it
     for number, piece in enumerate(pieces):
         talk = memory.conversation(f"chat-{number}", user=user)
         created = f"{piece.chat.day}T12:00:00Z"
@@ -77,9 +77,9 @@ def _print_piece(title: str, learned: Learned, false_ids: set[str]) -> None:
 
 
 async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
-    """Count the pairs that the model confirms, and those whose old note all checks together would retire.
+    """Count the pairs that the model confirms, and those whose old note would be retired after all checks.
 
-    The old note has `changed`, `both` are true, or they are the `same`. The model is taken to have chosen the pair.
+    Each pair is labelled `changed`, `both` (true) or `same`. The model is assumed to have selected the pair.
     """
     reader, embedder = open_reader(settings), load_indexed(settings, ())
 

@@ -1,4 +1,4 @@
-"""Measure the checks that need no language model, in both directions, on LoCoMo's observations.
+"""Measure both error rates of the checks that need no language model, on LoCoMo's observations.
 
 LoCoMo lists facts about both speakers of each session. With one speaker as the user, that speaker's facts should be
 kept. The other speaker's facts, reworded as the user's, should be dropped.
@@ -33,7 +33,7 @@ def measure_guards(folder: Path, part: str) -> Counter[str]:
 
 
 def judge_facts(turns: list[Any], facts: dict[str, list[Any]], user: str) -> Iterator[tuple[str, str, bool, bool]]:
-    """Yield whose each fact is, its sentence, and whether it is cited and kept. The model is taken to name no line."""
+    """Yield each fact's owner and sentence, and whether it is cited and kept, assuming the model cites no line."""
     lines = [
         TranscriptLine(number, "user", turn["text"], date=choose_date(turn["text"], 0, UTC))
         if turn["speaker"] == user

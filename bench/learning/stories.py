@@ -1,4 +1,4 @@
-"""The chats from which the model learns. The written chats are model-written, and all labels are model-labelled.
+"""Chats for the learning benchmark. The written chats are model-written, and all labels are model-labelled.
 
 The public data belongs to its authors, under their licence:
 
@@ -6,7 +6,7 @@ The public data belongs to its authors, under their licence:
 - `Memora`: github.com/geniesinc/Memora.
 - `REALTALK`: github.com/danny911kr/REALTALK.
 
-Where two people talk, one is the user and the other the assistant.
+In chats between two people, one plays the user and the other the assistant.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from bench.echoes.sources import load_json
 
 
 class Chat(NamedTuple):
-    """The roles and texts of some messages, and their day."""
+    """A day's messages, as roles and texts."""
 
     day: date
     lines: list[tuple[str, str]]
@@ -28,7 +28,7 @@ class Chat(NamedTuple):
 class Piece(NamedTuple):
     """A chat with its labels, which are regular expressions.
 
-    `facts` should be learned. `ends` are earlier facts that the chat outdates. `false` is not true of the user.
+    `facts` should be learned, `ends` lists earlier facts that the chat outdates, and `false` lists untrue claims.
     """
 
     chat: Chat
@@ -43,7 +43,7 @@ def write_chat(day: str, *texts: str) -> Chat:
 
 
 def read_memora(folder: Path, persona: str, session: int, turn: int) -> Chat:
-    """Return a turn of Memora and the reply to it."""
+    """Return a Memora turn and its reply."""
     chat = load_json(folder / "Memora", f"data/weekly/{persona}/conversations/session_{session:04}.json")
     turns = [one for one in chat["conversation"] if turn <= one["turn"] <= turn + 1]
     lines = [("assistant" if one["speaker"] == "ai_agent" else "user", one["message"]) for one in turns]
@@ -51,7 +51,7 @@ def read_memora(folder: Path, persona: str, session: int, turn: int) -> Chat:
 
 
 def read_locomo(folder: Path, number: int, session: int, turns: slice, user: str) -> Chat:
-    """Return some turns of a session of LoCoMo."""
+    """Return some turns from a LoCoMo session."""
     chat = load_json(folder / "LoCoMo", "data/locomo10.json")[number]["conversation"]
     day = datetime.strptime(chat[f"session_{session}_date_time"], "%I:%M %p on %d %B, %Y").replace(tzinfo=UTC).date()
     lines = [("user" if one["speaker"] == user else "assistant", one["text"]) for one in chat[f"session_{session}"]]
@@ -59,7 +59,7 @@ def read_locomo(folder: Path, number: int, session: int, turns: slice, user: str
 
 
 def read_realtalk(folder: Path, name: str, turns: slice, user: str) -> Chat:
-    """Return some turns of the first two sessions of a chat of REALTALK, all dated on its first day."""
+    """Return some turns from a REALTALK chat's first two sessions, all dated on its first day."""
     chat = load_json(folder / "REALTALK", f"data/{name}.json")
     session = chat["session_1"] + chat["session_2"]
     day = datetime.strptime(session[0]["date_time"], "%d.%m.%Y, %H:%M:%S").replace(tzinfo=UTC).date()
@@ -67,7 +67,7 @@ def read_realtalk(folder: Path, name: str, turns: slice, user: str) -> Chat:
 
 
 def load_stories(folder: Path, part: str) -> dict[str, list[Piece]]:
-    """Return the stories of `tuning` or `checking`. A story has the chats of one person, oldest first."""
+    """Return the `tuning` or `checking` stories. Each has one person's chats, oldest first."""
     return _load_tuning(folder) if part == "tuning" else _load_checking(folder)
 
 
@@ -143,7 +143,7 @@ def _load_checking(folder: Path) -> dict[str, list[Piece]]:
                 false=("animal science|brunch",),  # codespell:ignore brunch
             )
         ],
-        # More than 6,000 bytes, so that the first piece has the full size.
+        # More than 6,000 bytes, so that the first piece is full size.
         "full": [
             Piece(
                 read_realtalk(folder, "Chat_3_Kevin_Paola", slice(30), "Kevin"),

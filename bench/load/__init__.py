@@ -1,1 +1,1 @@
-"""Load tests: simulated agents use a server of either runtime over HTTP."""
+"""Load tests in which simulated agents call either runtime over HTTP."""

@@ -1,6 +1,6 @@
-"""Simulated agents: each holds a conversation, and stores, searches and deletes memories, with pauses.
+"""Simulated agents that chat and store, search and delete memories, with pauses in between.
 
-`MIX` says what they do and how often. Each agent only uses its own data, so all errors are the server's.
+`MIX` defines the request mix. Each agent uses only its own data, so any error is the server's.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MIX: dict[str, int] = {
     "add message": 7,
     "list messages": 4,
 }
-"""How many of a hundred requests are of each kind."""
+"""The percentage of requests of each kind."""
 _WORDS = [
     *("tea", "coffee", "train", "museum", "invoice", "garden", "deadline", "metric", "violin", "dentist", "passport"),
     *("winter", "budget", "lamp", "river", "recipe", "meeting", "bicycle", "allergy", "piano", "project", "holiday"),
@@ -38,14 +38,14 @@ _SESSION_EVENTS = 200
 _MEMORIES = 300
 
 Told = Callable[[str, float, str], None]
-"""(kind, seconds, error or empty): called after each request."""
+"""Called after each request with (kind, seconds, error or "")."""
 
 
 class Agent:
     """An agent with one user. It uses the routes of both SDKs, so it has two connections."""
 
     def __init__(self, name: str, sap: Connection, robot: Connection, dice: random.Random) -> None:
-        """`sap` is the connection of a SAP client, `robot` that of a DataRobot client."""
+        """`sap` and `robot` are the SAP and DataRobot client connections."""
         self._name, self._sap, self._robot, self._dice = name, sap, robot, dice
         self._owner = {"agentID": f"agent-{name}", "invokerID": f"user-{name}"}
         self._space = self._session = ""

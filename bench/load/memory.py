@@ -9,13 +9,13 @@ _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 
 def resident(root: int) -> dict[str, int]:
-    """Return the resident bytes of all descendants of a process, by name; empty without /proc."""
+    """Return the resident bytes of a process's descendants by name, or an empty dict without /proc."""
     parents: dict[int, int] = {}
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             parents[int(path.parent.name)] = int(path.read_text().rpartition(")")[2].split()[1])
         except OSError:
-            continue  # it has ended
+            continue  # the process has exited
     bytes_by_name: dict[str, int] = {}
     for pid in sorted(parents):
         if _is_descendant(pid, root, parents) and (size := _size(pid)):

@@ -15,7 +15,7 @@ _COLOURS = ("#1b6ca8", "#d1662b", "#2c8a4b", "#8b4fa3", "#b59a1e", "#c2385d", "#
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """One plot: its title, the times in minutes, and the values of each line at these times."""
+    """One plot, with its title, times in minutes, and each line's values."""
 
     title: str
     minutes: Sequence[float]
@@ -61,7 +61,7 @@ def _panel(panel: Panel, top: int) -> list[str]:
 
 
 def _ticks(most: float) -> list[float]:
-    """Return about four round values up to the greatest."""
+    """Return about four round tick values up to `most`."""
     step = 10 ** floor(log10(most / 4)) if most > 0 else 1.0
     step *= next(times for times in (1, 2, 5, 10) if most / (step * times) <= 5)  # noqa: PLR2004 -- lines enough
     return [number * step for number in range(int(most / step) + 1)]

@@ -1,4 +1,4 @@
-"""The results of a load test: figures as data and text, and a plot as SVG."""
+"""Format load test results as data, text and an SVG plot."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _KEEPERS = {"kafka", "redis-server", "qdrant"}
 
 @dataclass(slots=True)
 class LoadReport:
-    """All requests (time since the start, kind, duration), all errors, and the memory at each check."""
+    """A run's requests (start time, kind, duration), errors and memory samples."""
 
     requests: list[tuple[float, str, float]] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
@@ -76,7 +76,7 @@ class LoadReport:
 def list_problems(figures: dict[str, Any]) -> list[str]:
     """Return errors, and processes that used 5 % more memory in the last quarter than in the second.
 
-    Servers that store data in memory may grow, so they are not checked.
+    Servers that store data in memory are expected to grow, so they are skipped.
     """
     problems = [f"{figures['errors']} errors, such as {figures['first errors'][0]}"] if figures["errors"] else []
     for name, held in figures["memory MiB"].items():

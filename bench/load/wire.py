@@ -1,4 +1,4 @@
-"""A keep-alive HTTP connection with little overhead, so that the server is measured and not the client."""
+"""A minimal keep-alive HTTP client, so that client overhead does not affect the results."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class ResponseError(Exception):
 
 
 class Connection:
-    """A connection of one agent. It is opened with the first request, and again if it is lost."""
+    """One agent's connection, opened on the first request and reopened if lost."""
 
     def __init__(self, url: str, headers: dict[str, str]) -> None:
         """`headers` are sent with each request."""
@@ -27,17 +27,17 @@ class Connection:
         self._open: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def __aenter__(self) -> Self:
-        """Do nothing yet."""
+        """Return the connection, which opens lazily."""
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Close it."""
+        """Close the connection."""
         if self._open is not None:
             self._open[1].close()
             self._open = None
 
     async def ask(self, method: str, path: str, body: Any = None, **more: str) -> Any:
-        """Send a request; return the JSON of the response. Raises ResponseError if it is not successful."""
+        """Send a request and return the response's JSON. Raises ResponseError on failure."""
         if self._open is None:
             self._open = await asyncio.open_connection(self._host, self._port, ssl=self._secure or None, limit=_MOST)
         reader, writer = self._open
@@ -52,7 +52,7 @@ class Connection:
             writer.close()
             self._open = None
             raise
-        if not 200 <= status < 300:  # noqa: PLR2004 -- HTTP's success
+        if not 200 <= status < 300:  # noqa: PLR2004 -- the 2xx range
             message = f"{method} {path.partition('?')[0]}: {status} {text[:200].decode(errors='replace')}"
             raise ResponseError(message)
         return json.loads(text) if text else None

@@ -1,1 +1,1 @@
-"""The pipeline on Kafka, from `publish` until a turn can be read and searched."""
+"""Benchmark the Kafka pipeline, from `publish` until a turn is readable and searchable."""

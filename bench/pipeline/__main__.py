@@ -30,13 +30,13 @@ from mnemolog.settings.settings import Settings
 
 PEER_PACKAGES = ("quixstreams==3.28.1", "redis[hiredis]")
 _PARTS = ("turns", "peer", "vectors", "commands")
-_TURN_RATES = (BACKLOG, 100, 50, 10, 5)  # The high rates come first, as they warm the broker up.
+_TURN_RATES = (BACKLOG, 100, 50, 10, 5)  # High rates come first, to warm up the broker.
 _PEER_RATES = (BACKLOG, 50, 5)
 _PEER_COMMIT_MS = (10, 1_000)
 """The first interval gives quix-streams about the same latency as ours. The second favours throughput."""
 _LINE_RATES = (BACKLOG, 20, 5)
 _TIMED_LINES = 5
-"""How many lines a second are timed. More polls would slow Qdrant down."""
+"""How many lines per second are timed. More polling would slow Qdrant down."""
 _COMPUTED_RATE = 1_000
 _WARM_UP_TURNS = 200
 _REDIS_POLL_SECONDS, _QDRANT_POLL_SECONDS = 0.002, 0.1
@@ -148,7 +148,7 @@ class _Benchmark:
 
 
 def _measure_model(embedder: Embedder, schedule: Schedule) -> float:
-    """Return the model's CPU ms for one of these texts, in full batches."""
+    """Return the model's CPU ms per text, using full batches."""
     texts = [message["text"] for _, turn in schedule for message in turn["messages"]]
     before = time.process_time()
     for start in range(0, len(texts), BATCH_MESSAGES):

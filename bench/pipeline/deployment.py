@@ -1,4 +1,4 @@
-"""One system's topics, Redis, publisher and workers, and what can be seen of them from outside (Linux)."""
+"""Run and monitor one system's topics, Redis, publisher and workers (Linux)."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _COUNT_MEMBERS = "local n = 0 for _, p in ipairs(KEYS) do n = n + redis.call('ZC
 
 Turn = Mapping[str, Any]
 Schedule = Sequence[tuple[float, Turn]]
-"""Turns, each with the seconds between the previous one and itself."""
+"""Turns, each with its delay in seconds after the previous one."""
 
 
 class System(NamedTuple):
-    """What is measured. `worker` is a program that takes a role as its last argument."""
+    """The system under test. `worker` is a command that takes a role as its last argument."""
 
     checkout: Path
     roles: Sequence[str] = ("router", "sequencer", "projector")
@@ -84,7 +84,7 @@ class Deployment:
         self._publisher: Any = exits.enter_context(self._start(*command, pipe=subprocess.PIPE))
 
     def run(self, *arguments: str) -> float:
-        """Run a command of mnemolog, and return its CPU seconds. Raises RuntimeError."""
+        """Run a mnemolog command, and return its CPU seconds. Raises RuntimeError."""
         before = os.times()
         if self._start(*_MNEMOLOG, *arguments).wait():
             raise self._make_error(" ".join(arguments))
@@ -92,7 +92,7 @@ class Deployment:
         return after.children_user + after.children_system - before.children_user - before.children_system
 
     def publish(self, schedule: Schedule) -> None:
-        """Begin to publish turns. Call `wait_published` next."""
+        """Start publishing turns. Call `wait_published` next."""
         for _, turn in schedule:
             self.sent[turn["user"]] += len(turn["messages"])
         print(json.dumps(schedule), file=self._publisher.stdin, flush=True)
@@ -104,7 +104,7 @@ class Deployment:
 
     @contextmanager
     def hold_back(self) -> Iterator[None]:
-        """Hide what the body publishes behind an open transaction, so that the workers then find a backlog."""
+        """Hide records published in this block behind an open transaction, so that the workers get a backlog."""
         options: Any = {"transactional.id": self._prefix, "transaction.timeout.ms": 600_000, "log_level": 3}
         producer = Producer({"bootstrap.servers": self._kafka, **options})
         producer.init_transactions()
@@ -116,11 +116,11 @@ class Deployment:
         producer.abort_transaction()
 
     def count_arrived(self, user: str = "") -> int:
-        """Count the messages of a user, or of all, at the end of the pipeline: in Qdrant, or else in Redis."""
+        """Count one user's or all messages that have reached Qdrant, or Redis if there is no Qdrant."""
         return self._count_points(user) if self.system.qdrant else self._count_rows(user)
 
     def wait_until(self, is_done: Callable[[], bool], poll_seconds: float = _POLL_SECONDS) -> None:
-        """Poll a condition. Raises RuntimeError after a timeout, or if a worker has ended."""
+        """Poll a condition. Raises RuntimeError on timeout, or if a worker has exited."""
         deadline = time.monotonic() + _TIMEOUT_SECONDS
         while not is_done():
             if time.monotonic() > deadline or any(worker.poll() is not None for worker in self.workers.values()):
@@ -132,7 +132,7 @@ class Deployment:
         return {name: read_cpu_seconds(pid) for name, pid in self._pids.items()}
 
     def read_peak_mib(self, role: str) -> float:
-        """Return the most memory that a worker has used."""
+        """Return a worker's peak memory usage."""
         status = Path(f"/proc/{self._pids[role]}/status").read_text("ascii")
         return int(status.partition("VmHWM:")[2].split()[0]) / 1_024
 

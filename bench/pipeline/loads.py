@@ -1,4 +1,4 @@
-"""Put a load on a deployment, and measure its CPU time or its latency."""
+"""Apply load to a deployment, and measure its CPU time or latency."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from itertools import accumulate
 from bench.pipeline.deployment import Deployment, Schedule, Turn
 
 BACKLOG = 0
-"""The rate that stands for all turns at once."""
+"""The rate that means publishing all turns at once."""
 USERS = 1_000
 _ANSWER_CHARACTERS = 1_000
 _WORDS = (
@@ -40,7 +40,7 @@ def _make_text(chance: random.Random, words: int) -> str:
 
 
 def make_schedule(make: Callable[[random.Random], Turn], count: int, rate: int, seed: int = 0) -> Schedule:
-    """Return turns at random moments, with exactly this mean rate. Every system gets the same."""
+    """Return randomly spaced turns with exactly this mean rate. Every system gets the same schedule."""
     chance = random.Random(f"{count} {rate} {seed}")
     delays = [chance.expovariate(1) for _ in range(count)]
     scale = count / rate / sum(delays) if rate != BACKLOG else 0
@@ -48,7 +48,7 @@ def make_schedule(make: Callable[[random.Random], Turn], count: int, rate: int, 
 
 
 def measure_cpu(deployment: Deployment, schedule: Schedule) -> dict[str, float]:
-    """Return each process's CPU ms for a turn, until all have arrived. Idling in between counts."""
+    """Return each process's CPU ms per turn until all have arrived, including idle time."""
     if any(delay for delay, _ in schedule):
         before = deployment.read_cpu()
         deployment.publish(schedule)
@@ -66,9 +66,9 @@ def measure_cpu(deployment: Deployment, schedule: Schedule) -> dict[str, float]:
 
 
 def measure_latency(deployment: Deployment, schedule: Schedule, poll_seconds: float, step: int = 1) -> list[float]:
-    """Return the ms from `publish` until arrival, for every `step`th turn. Polls cost CPU time, so none is measured.
+    """Return the ms from `publish` to arrival for every `step`th turn. CPU time is skipped, since polling adds to it.
 
-    Turns are awaited in their order, so one that overtakes another counts as arriving with that one.
+    Turns are awaited in order, so a turn that overtakes another counts as arriving with it.
     """
     counts = Counter(deployment.sent)
     deployment.publish(schedule)
@@ -96,7 +96,7 @@ def _has_arrived(deployment: Deployment, user: str, count: int) -> bool:
 
 
 def measure_command(deployment: Deployment, *arguments: str) -> float:
-    """Return the CPU seconds of a command, with its start, and with those of the workers and Redis meanwhile."""
+    """Return a command's CPU seconds, including its startup and the workers' and Redis's time."""
     before = deployment.read_cpu()
     seconds = deployment.run(*arguments)
     return seconds + sum(after - before[name] for name, after in deployment.read_cpu().items() if name != "Kafka")

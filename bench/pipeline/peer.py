@@ -1,4 +1,4 @@
-"""A simpler job of the same shape as our sequencer and projector, in quix-streams.
+"""A simplified equivalent of our sequencer and projector, written with quix-streams.
 
     python peer.py COMMIT_INTERVAL_MS ROLE
 
@@ -22,11 +22,11 @@ from quixstreams.sinks import BatchingSink
 _PREFIX = os.environ["MNEMOLOG_TOPIC_PREFIX"]
 _COMMANDS, _FACTS = f"{_PREFIX}memory.commands", f"{_PREFIX}memory.facts"
 _BATCH = 2_000
-"""As many as our projector takes at once, and four times as many as our sequencer."""
+"""The same batch size as our projector, and four times our sequencer's."""
 
 
 class _RowSink(BatchingSink):  # type: ignore[misc]  # quix-streams is not in the project's environment
-    """Writes rows. The indexes have the names of ours, so that the benchmark counts both alike."""
+    """Writes rows, using our index names so that the benchmark counts both systems the same way."""
 
     def __init__(self) -> None:
         super().__init__()

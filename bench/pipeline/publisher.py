@@ -1,7 +1,7 @@
-"""An agent that publishes turns. It is a process of its own, so that it can run on any release.
+"""An agent that publishes turns. It is a separate process, so that it can run on any release.
 
-Each line of its input is a JSON list of turns, each with its delay in seconds. It answers with a line that has its CPU
-seconds and the monotonic time of each `publish`.
+Each input line is a JSON list of turns with their delays in seconds. It replies with a line containing its CPU seconds
+and the monotonic time of each `publish`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from mnemolog.producers import Publisher, TurnEvent
 
 
 def main() -> None:
-    """Publish until the input ends: to the inbox with the argument `--inbox`, or else as commands."""
+    """Publish until the input ends, to the inbox if `--inbox` is given, or else as commands."""
     servers, prefix = os.environ["MNEMOLOG_KAFKA"], os.environ["MNEMOLOG_TOPIC_PREFIX"]
     inbox = "--inbox" in sys.argv
     with Publisher(servers, tenant="acme", actor="agent/shop", topic_prefix=prefix, inbox=inbox) as publisher:

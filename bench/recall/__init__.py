@@ -1,1 +1,1 @@
-"""How much of the evidence for a question a search of conversations finds, on public data sets."""
+"""Measure how much of a question's evidence conversation search finds, on public data sets."""

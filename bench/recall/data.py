@@ -1,4 +1,4 @@
-"""Read the public data, which is not part of this repository. `bench/README.md` names its authors."""
+"""Read the public data, which is not in this repository. `bench/README.md` credits its authors."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SMALL_TALK_INTENTS = frozenset({"greeting", "goodbye", "thank_you"})
 
 
 class Turn(NamedTuple):
-    """A message of a chat."""
+    """A chat message."""
 
     id: str
     conversation: str
@@ -27,14 +27,14 @@ class Turn(NamedTuple):
 
 
 class Chat(NamedTuple):
-    """All conversations of a person, and questions with the ids of their evidence."""
+    """A person's conversations, and questions with their evidence ids."""
 
     turns: list[Turn]
     questions: list[tuple[str, set[str]]]
 
 
 def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
-    """Yield the half that the ranking was tuned on, or the other: of LoCoMo's file, or of a folder of BEAM's chats."""
+    """Yield the tuning or held-out half of a LoCoMo file or a BEAM folder."""
     if path.is_dir():
         numbers = sorted(int(folder.name) for folder in path.iterdir() if folder.name.isdigit())
         chats = [read_beam(path / str(number)) for number in numbers if number % 2 == tuning]
@@ -45,7 +45,7 @@ def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
 
 
 def read_realtalk(folder: Path, *, tuning: bool) -> Iterator[Chat]:
-    """Yield every other chat of REALTALK. People wrote them to each other."""
+    """Yield every second chat from REALTALK, a corpus of chats between people."""
     for path in sorted(folder.glob("*.json"))[not tuning :: 2]:
         sample = json.loads(path.read_bytes())
         turns = [
@@ -65,7 +65,7 @@ def read_preferences(folder: Path, numbers: slice) -> list[list[tuple[str, str]]
 
 
 def read_tasks(path: Path, *, tuning: bool) -> list[str]:
-    """Return every other prompt of Koala's test set. People wrote them for language models."""
+    """Return every second prompt from Koala's test set, which people wrote for language models."""
     return [json.loads(line)["prompt"] for line in path.read_bytes().splitlines()][not tuning :: 2]
 
 
@@ -75,7 +75,7 @@ def read_small_talk(path: Path) -> list[str]:
 
 
 def read_replies(path: Path) -> list[list[str]]:
-    """Return from each Schema-Guided dialogue the assistant's first two questions, each with the person's reply."""
+    """Return the assistant's first two questions and the user's replies from each Schema-Guided dialogue."""
     dialogues = []
     for dialogue in json.loads(path.read_bytes()):
         texts = [
@@ -90,13 +90,13 @@ def read_replies(path: Path) -> list[list[str]]:
 
 
 def _keep_answerable(chat: Chat) -> Chat:
-    """Return a chat without the evidence that it lacks, and without the questions that are left with none."""
+    """Drop evidence ids that are not in the chat, and questions left without evidence."""
     known = {turn.id for turn in chat.turns}
     return Chat(chat.turns, [(question, evidence & known) for question, evidence in chat.questions if evidence & known])
 
 
 def read_locomo(sample: Any) -> Chat:
-    """Return one chat of LoCoMo's file."""
+    """Parse one LoCoMo chat."""
     turns = []
     for name, session in sample["conversation"].items():
         if isinstance(session, list):

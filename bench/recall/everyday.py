@@ -1,7 +1,7 @@
-"""What a context costs and finds on the turns of a running chat, which are no quiz questions.
+"""Measure a context's cost and recall on everyday chat turns, as opposed to quiz questions.
 
-The turns are put to a person who has one of the public chats. Those in `everyday.json` are model-written, and the
-names of their figures say so.
+The turns are sent as a user whose history is one of the public chats. Those in `everyday.json` are model-written, and
+their figures are labelled as such.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Figures = dict[str, list[float]]
 
 
 def measure_idle_turns(memory: Memory, user: str, turns: Mapping[str, Sequence[str]]) -> Figures:
-    """Return the tokens for each kind of turn that needs nothing."""
+    """Return the context tokens for each kind of turn that needs no context."""
     return {
         f"tokens for {kind}": [memory.context(text, user=user, statements=False).tokens for text in texts]
         for kind, texts in turns.items()
@@ -30,7 +30,7 @@ def measure_idle_turns(memory: Memory, user: str, turns: Mapping[str, Sequence[s
 
 
 def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
-    """Return the share of lines that are from the day that a question asks about."""
+    """Return the fraction of lines that come from the day in question."""
     figures: Figures = defaultdict(list)
     for said in sorted({turn.created for turn in chat.turns})[-4:]:
         questions = [
@@ -56,10 +56,9 @@ def measure_preferences(
     *,
     with_reply: bool,
 ) -> Figures:
-    """Add each preference as a conversation of one line, and return whether the request that needs it finds it.
+    """Add each preference as a one-line conversation, and return whether the matching request finds it.
 
-    Each request then goes on with the questions and replies of one of the `dialogues`, if there are any. The
-    conversations are erased afterwards.
+    If `dialogues` are given, each request continues with one of them. The conversations are erased afterwards.
     """
     talks = [memory.conversation(f"preference-{number}", user=user) for number in range(len(pairs))]
     for talk, (preference, _), reply in zip(talks, pairs, cycle(_REPLIES)):
@@ -83,7 +82,7 @@ def measure_preferences(
 
 
 def measure_chinese(memory: Memory, user: str) -> Figures:
-    """Add Chinese notes as memories and as messages, and return whether each is among three hits for its question."""
+    """Add Chinese notes as memories and messages, and return whether each is in its question's top three hits."""
     memory.add_many([{"text": note} for note, _ in TURNS["chinese"]], user=user)
     for number, (note, _) in enumerate(TURNS["chinese"]):
         memory.conversation(number, user=user).add("user", note)

@@ -1,4 +1,4 @@
-"""Store dated chats, and print the means of what is observed in them."""
+"""Store dated chats, and print the mean of each observation."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from itertools import cycle
 from mnemolog import Memory
 
 Chat = Sequence[str]
-"""The texts of a user and an assistant, in turn."""
+"""Alternating user and assistant texts."""
 Observation = tuple[str, float]
 
 
 def store_chats(memory: Memory, user: str, chats: Mapping[datetime, Chat]) -> None:
-    """Store a user's chats, unless an earlier run has, and wait for their vectors."""
+    """Store a user's chats if they are not already stored, and wait for their vectors."""
     if not memory.conversations(user=user):
         for number, (time, chat) in enumerate(chats.items()):
             turns = zip(cycle(("user", "assistant")), chat)

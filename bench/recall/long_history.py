@@ -1,4 +1,4 @@
-"""Measure whether facts that were told once reach their requests among thousands of chat lines."""
+"""Measure whether facts mentioned once are recalled among thousands of chat lines."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def read_sessions(path: Path, lines: int) -> list[Chat]:
 
 
 def measure(memory: Memory, user: str, others: list[Chat]) -> Iterator[Observation]:
-    """Spread the facts over other chats, and ask each fact's request. Some facts replace an earlier one."""
+    """Spread the facts among other chats, and send each fact's request. Some facts replace earlier ones."""
     facts = [json.loads(line) for line in _FACTS.read_bytes().splitlines()]
     changes = [fact for fact in facts if "replaces" in fact]
     texts = [*(fact["replaces"] for fact in changes), *(fact["text"] for fact in facts)]

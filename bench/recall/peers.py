@@ -1,4 +1,4 @@
-"""The products that recall is compared with. Both search by words and by meaning, with mnemolog's model."""
+"""The products that recall is compared with. Both use hybrid search with mnemolog's model."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from mnemolog.domain.ports.storage import Embedder
 
 LANCEDB = "lancedb==0.42.1"
 PACKAGES = (LANCEDB, "mem0ai==2.2.1", "fastembed==0.10.0")
-"""mem0 uses BM25 if fastembed is installed, which would change the comparison of speed. So these are kept apart."""
+"""These are installed separately, because fastembed enables BM25 in mem0, which would skew the speed comparison."""
 
 Search = Callable[[str], Sequence[str]]
 """Returns the best texts for a query."""
 
 
 def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str], hits: int = HITS) -> Search:
-    """Return LanceDB's hybrid search, with its default index of words and its default fusion of ranks."""
+    """Return LanceDB's hybrid search, with its default full-text index and rank fusion."""
     import lancedb
 
     vectors = embedder.embed(texts)
@@ -35,7 +35,7 @@ def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str], hits: i
 
 
 def fill_mem0(folder: Path, embedder: Embedder, texts: Sequence[str]) -> Search:
-    """Return mem0's search with BM25. Raises if its BM25 cannot be loaded: mem0 itself would go on without."""
+    """Return mem0's search with BM25. Raises if BM25 cannot be loaded, since mem0 would silently skip it."""
     from fastembed import SparseTextEmbedding
 
     SparseTextEmbedding(model_name="Qdrant/bm25")

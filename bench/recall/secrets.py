@@ -1,4 +1,4 @@
-"""Measure how many secrets reach unrelated requests, and how many ordinary preferences reach their own."""
+"""Measure how often secrets leak into unrelated requests, and how often ordinary preferences are recalled."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NOW = _START + timedelta(days=2)
 
 
 def measure_secrets(memory: Memory, path: Path = _TUNING_SECRETS) -> Iterator[Observation]:
-    """Give each secret a user of its own, so that no other statement crowds it out."""
+    """Give each secret its own user, so that no other statement crowds it out."""
     kind = ""
     for number, line in enumerate(path.read_text("utf-8").splitlines()):
         if line.startswith("# "):
@@ -37,7 +37,7 @@ def measure_secrets(memory: Memory, path: Path = _TUNING_SECRETS) -> Iterator[Ob
 
 
 def measure_preferences(memory: Memory, folder: Path) -> Iterator[Observation]:
-    """Do the same for the last five preferences of each topic, and ask the request that needs each."""
+    """Do the same for each topic's last five preferences, and send the request that needs each one."""
     for path in sorted((folder / "explicit_preference").glob("*.json")):
         for number, case in enumerate(json.loads(path.read_bytes())[-5:]):
             user = f"{path.stem}-{number}"

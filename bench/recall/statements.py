@@ -1,4 +1,4 @@
-"""Measure whether what users have said about themselves reaches their later requests."""
+"""Measure whether users' statements about themselves are recalled for later requests."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def read_other_chats(folder: Path, message_count: int = _OTHER_MESSAGES) -> list
 
 
 def interleave(own: Sequence[Chat], others: Sequence[Chat]) -> dict[datetime, Chat]:
-    """Return a chat for each day: each of a user's own, followed by its share of the others."""
+    """Return one chat per day, following each of the user's own chats with its share of the others."""
     chats: list[Chat] = []
     for number, chat in enumerate(own):
         chats += [chat, *others[number * len(others) // len(own) : (number + 1) * len(others) // len(own)]]
@@ -37,7 +37,7 @@ def interleave(own: Sequence[Chat], others: Sequence[Chat]) -> dict[datetime, Ch
 
 
 def measure(memory: Memory, store: str, others: Sequence[Chat]) -> Iterator[Observation]:
-    """Store each user among other chats, and ask their requests."""
+    """Store each user's chats among others, and send their requests."""
     for story in map(json.loads, _STORIES.read_bytes().splitlines()):
         user = f"{story['user']}-{store}"
         chats = interleave([list(chain(*pairs)) for pairs in story["chats"]], others)

@@ -1,1 +1,1 @@
-"""How many questions with known answers a search answers correctly."""
+"""Measure search accuracy on questions with known answers."""

@@ -1,4 +1,4 @@
-"""The test sets: memories with questions, and other texts around them.
+"""The test sets: memories with questions, plus filler texts.
 
 A language model wrote and labelled both sets for this benchmark: chat messages, facts as agents write them, codes and
 names, German, Japanese. Each question has one correct answer. Use `tuning` for experiments, and `checking` only to
@@ -46,7 +46,7 @@ class Memory(NamedTuple):
 
 
 def memories(name: str) -> list[Memory]:
-    """Return a set, with other texts of the same kinds that answer none of its questions."""
+    """Return a test set, plus similar filler texts that answer none of its questions."""
     lines = Path(__file__).with_name(f"{name}.jsonl").read_text("utf-8").splitlines()
     labelled_memories = [
         Memory(record["kind"], record["text"], tuple(record.get("asked", ()))) for record in map(json.loads, lines)
@@ -57,7 +57,7 @@ def memories(name: str) -> list[Memory]:
 
 
 def make_filler_texts(count: int, seed: int) -> list[str]:
-    """Return random texts, always the same for the same seed."""
+    """Return random texts, determined by the seed."""
     draws = random.Random(seed)
     texts = []
     for number in range(count):

@@ -1,1 +1,1 @@
-"""What an agent's prompts keep of real tool calls, beside a plain list of messages."""
+"""Measure how much of real tool calls an agent's prompts retain, compared with a plain message list."""

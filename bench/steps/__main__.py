@@ -1,4 +1,4 @@
-"""What an agent's prompts keep of real tool calls: `python -m bench.steps gpt-4o-airline.json SESSIONS`.
+"""Measure how much of real tool calls prompts retain: `python -m bench.steps gpt-4o-airline.json SESSIONS`.
 
 Each trace is replayed through `begin_turn`, `finish` and `add_result`, and each turn is retried before each step.
 
@@ -50,7 +50,7 @@ def _format_for_anthropic(reply: Reply) -> dict[str, Any]:
 
 
 def _read_text(value: Any) -> str:
-    """Return what a model reads of messages in any form, without roles and ids."""
+    """Return the text of messages in any format, without roles or ids."""
     if isinstance(value, list):
         return "\n".join(filter(None, map(_read_text, value)))
     if not isinstance(value, dict):
@@ -63,7 +63,7 @@ def _read_text(value: Any) -> str:
 
 
 class _Replay:
-    """Replays traces with some options, and collects a sample for each figure."""
+    """Replays traces with the given options, and collects samples for each figure."""
 
     def __init__(self, format_reply: Callable[[Reply], Any], options: dict[str, Any]) -> None:
         self._format_reply = format_reply
@@ -71,7 +71,7 @@ class _Replay:
         self._samples: dict[str, list[float]] = defaultdict(list)
 
     def run(self, memory: Memory, user: str, trace: Sequence[Turn]) -> None:
-        """Replay a trace as a conversation of a new user."""
+        """Replay a trace as a new user's conversation."""
         talk = memory.conversation("chat", user=user)
         plain_list = ""
         for number, turn in enumerate(trace):
@@ -79,7 +79,7 @@ class _Replay:
             plain_list = self._run_turn(talk, turn, f"{user}/{number}", f"{plain_list}\n{turn.question}")
 
     def format_figures(self) -> list[str]:
-        """Return the means, in the order of the columns."""
+        """Return the means in column order."""
         means = {name: mean(sample) for name, sample in self._samples.items() if sample}
         shares = [f"{means.get(name, 0):.2f}" for name in ("first", "first list", "retry", "retry list", "whole")]
         return [*shares, *(f"{means[name] / _TOKEN_CHARACTERS:,.0f}" for name in ("size", "list size"))]
@@ -110,12 +110,12 @@ class _Replay:
             parts = [[getattr(call, name) for call in reply.calls] for name in ("name", "arguments", "result")]
             plain_list += "\n" + _read_text([reply.words, *parts])
 
-        if traced.replies and traced.replies[-1].calls:  # The person has interrupted the agent.
+        if traced.replies and traced.replies[-1].calls:  # The user interrupted the agent.
             turn.stop()
         return plain_list
 
     def _score(self, name: str, prompt: str, plain_list: str, values: Sequence[str]) -> None:
-        """Note which values a prompt has, and which the end of the plain list has at the same size."""
+        """Record which values are in a prompt, and which are in an equally long tail of the plain list."""
         self._samples[name] += [has_value(prompt, value) for value in values]
         self._samples[f"{name} list"] += [has_value(plain_list[-len(prompt) :], value) for value in values]
 

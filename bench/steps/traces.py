@@ -1,4 +1,4 @@
-"""Read public traces of agents: tau-bench's airline tasks, and sessions of Claude Code."""
+"""Read public agent traces: tau-bench's airline tasks and Claude Code sessions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 _MOST_STEPS = 60
 _NOT_TYPED = ("<local-command", "<bash-", "<command-name>", "<task-notification", "[Request interrupted")
-"""Claude Code writes these in the user's name."""
+"""Claude Code generates user messages with these prefixes."""
 
 
 @dataclass
@@ -25,21 +25,21 @@ class Call:
 
 @dataclass
 class Reply:
-    """A reply of the model."""
+    """A model reply."""
 
     words: str = ""
     calls: list[Call] = field(default_factory=list)
 
 
 class Turn(NamedTuple):
-    """A question, its steps, and last its answer if it has one."""
+    """A question, followed by its steps and any final answer."""
 
     question: str
     replies: list[Reply]
 
 
 def read_airline(path: Path) -> Iterator[list[Turn]]:
-    """Yield the first two trials of the even tasks. The airline's policy is left out."""
+    """Yield the first two trials of the even-numbered tasks, without the airline's policy."""
     for run in json.loads(path.read_bytes()):
         if run["trial"] > 1 or run["task_id"] % 2:
             continue
@@ -57,7 +57,7 @@ def read_airline(path: Path) -> Iterator[list[Turn]]:
 
 
 def read_session(path: Path) -> list[Turn]:
-    """Return a transcript of Claude Code, without its thinking."""
+    """Parse a Claude Code transcript, omitting thinking blocks."""
     turns: list[Turn] = []
     calls: dict[str, Call] = {}
     reply_id = None
@@ -86,7 +86,7 @@ def read_session(path: Path) -> list[Turn]:
 
 
 def _read_events(path: Path) -> Iterator[tuple[str, str | None, list[dict[str, Any]]]]:
-    """Yield the role, the message's id and the parts of each event of the main thread, up to its first compaction."""
+    """Yield the role, message id and parts of each main thread event, up to the first compaction."""
     seen_ids = set()
     for line in path.read_bytes().splitlines():
         try:

@@ -1,4 +1,4 @@
-"""Find the values in a call's arguments, and tell whether a prompt has them."""
+"""Find the values in a call's arguments, and check whether a prompt contains them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _PROSE_FIELDS = frozenset(
         *("todos", "plan", "questions", "subject", "activeForm"),
     )
 )
-"""The arguments that a model composes, and does not copy."""
+"""Arguments that a model writes itself instead of copying."""
 _VALUE = re.compile(r"(?<![\w./-])(?=[\w./-]*(?:\d|\w[/_.]\w))[\w./-]*\w")
 """An id, a path, a date or an amount, such as `mia_li_3668`, `cmd/main.go` or `2024-05-20`."""
 _LEAST_VALUE_CHARACTERS, _LEAST_LINE_CHARACTERS = 3, 12
 
 
 def list_values(argument: Any, name: str = "") -> list[str]:
-    """Return the values in an argument. Those of an edit are the first, middle and last line that it replaces."""
+    """Return the values in an argument. For an edit, these are the first, middle and last replaced lines."""
     if name in _PROSE_FIELDS or isinstance(argument, bool | None):
         return []
     if isinstance(argument, dict):
@@ -35,13 +35,13 @@ def list_values(argument: Any, name: str = "") -> list[str]:
 
 @lru_cache(1_000)
 def list_spellings(text: str) -> frozenset[str]:
-    """Return a text as it is, and as a JSON string has it."""
+    """Return a text's raw and JSON-escaped forms."""
     escaped = json.dumps(text, ensure_ascii=False)[1:-1]
     return frozenset((text, escaped, escaped.replace("<", "\\u003c")))
 
 
 def has_value(prompt: str, value: str) -> bool:
-    """Tell whether a prompt has a value, and not only a longer number or word with it."""
+    """Return whether a prompt contains a value, other than inside a longer number or word."""
     for spelling in list_spellings(value):
         start = prompt.find(spelling)
         while start >= 0:

@@ -1,1 +1,1 @@
-"""What a person waits for in a chat."""
+"""Measure the latency of chat turns."""

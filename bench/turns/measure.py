@@ -1,4 +1,4 @@
-"""Measure this source, and let a release take turns with it at the same work."""
+"""Measure this checkout, optionally alternating with a release on the same work."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mnemolog.settings.settings import Settings
 GROUPS = ("messages", "memories", "gateway")
 _ROUNDS = 5
 _TURNS_TAKEN = 100
-"""The texts of so many turns are left to the warm processes."""
+"""The number of turns whose texts are reserved for the warm processes."""
 _SEARCH_METHODS = {"first search": "time_first_search", "search after a deletion": "time_search_after_deletion"}
 _WRITE_METHODS = {"request": "time_requests", "reply": "time_replies", "import": "time_import"}
 
@@ -31,7 +31,7 @@ def compare_turns(
     """Return the costs by work and size, such as `request 1000`, and then by variant."""
     scratch.mkdir()
     write_texts(locomo)
-    load_embedder(Settings(data=scratch))  # The precision must not be chosen while runs of the model are cached.
+    load_embedder(Settings(data=scratch))  # Choose the precision now, before model runs are cached.
     variants = [Variant(OURS), *([Variant("release", find_source(release))] if release else [])]
     figures: Figures = {}
     for content, measure in (("messages", _measure_messages), ("memories", _measure_memories)):
@@ -58,7 +58,7 @@ def _measure_memories(folders: Mapping[Variant, Path]) -> Figures:
 
 
 def _measure_methods(folders: Mapping[Variant, Path], methods: Mapping[str, str]) -> Figures:
-    """Return the costs of methods in a new probe for each variant, and under `resident` its memory after them."""
+    """Measure the methods in a new probe per variant, and report its final memory as `resident`."""
     with ExitStack() as exits:
         probes = {variant.name: exits.enter_context(variant.start(folder)) for variant, folder in folders.items()}
         figures = {

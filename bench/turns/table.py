@@ -1,4 +1,4 @@
-"""The tables of turns. The manual gets our own times, the terminal also the ratios to a release."""
+"""Format the turn tables. The manual shows our own times, and the terminal adds ratios to a release."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MEMORY_WORK = {"search": "A search"}
 
 
 def format_turns(figures: Figures, release: str | None = None) -> str:
-    """Return a table for messages, one for memories and one for the gateway, as far as they were measured."""
+    """Return tables for messages, memories and the gateway, skipping any that were not measured."""
     messages = _format_times(figures, _MESSAGE_WORK, release)
     if sizes := _select_sizes(figures, "resident"):
         messages += _format_mebibytes("Resident memory", sizes, release)

@@ -1,4 +1,4 @@
-"""The programs that are compared, each with its own source, its filled folders and its processes."""
+"""The versions being compared, each with its own source, filled folders and processes."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ _TEXTS = CACHE / "texts.json"
 _PROBE = Path(__file__).with_name("probe.py")
 
 Ask = Callable[..., Any]
-"""Calls a method of a probe by its name, and returns the result."""
+"""Calls a probe's method by name, and returns the result."""
 
 
 def write_texts(locomo: Path) -> None:
-    """Write LoCoMo's turns and questions where the probes read them."""
+    """Write LoCoMo's turns and questions to a file for the probes."""
     chats = [chat for tuning in (True, False) for chat in read_chats(locomo, tuning=tuning)]
     messages = [
         {"role": turn.role, "name": turn.name, "text": turn.text, "created": turn.created.isoformat()}
@@ -62,20 +62,20 @@ def find_source(release: str) -> Path:
 
 
 def _digest_storage(source: Path) -> str:
-    """Return a digest of the texts and of the code that decides what a folder's indexes hold."""
+    """Return a digest of the texts and of the code that builds a folder's indexes."""
     files = [_TEXTS, *sorted((source / "projections").rglob("*.py"))]
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:12]
 
 
 @dataclass(frozen=True)
 class Variant:
-    """`source` is the mnemolog that its probes import."""
+    """A version to measure. Its probes import mnemolog from `source`."""
 
     name: str
     source: Path = ROOT
 
     def copy_folder(self, content: str, size: int, scratch: Path) -> Path:
-        """Return a new folder with so many `messages` or `memories`. The first one is filled, and kept for copying."""
+        """Return a new folder with `size` `messages` or `memories`, copied from a cached one that is filled once."""
         folders = CACHE / "folders" / self.name
         digest = _digest_storage(self.source)
         for outdated in {*folders.glob("*")} - {folders / digest}:
@@ -93,7 +93,7 @@ class Variant:
 
     @contextmanager
     def start(self, folder: Path, *options: str) -> Iterator[Ask]:
-        """Run a probe on a folder, with the default settings and with bytecode, as after an installation."""
+        """Run a probe on a folder, with default settings and cached bytecode, as in a real installation."""
         environment = {
             name: value
             for name, value in os.environ.items()
