@@ -1,4 +1,4 @@
-"""All data about one person: in every agent, space and session of a tenant, and the credentials with this name.
+"""Types for all of a person's data across a tenant's agents, spaces, sessions and credentials.
 
 `user` is the invoker of memories, the user of spaces, and a participant or emitter in sessions.
 """
@@ -13,14 +13,14 @@ from mnemolog.domain.ports.queries import PageEnd
 
 
 class PersonListed(NamedTuple):
-    """A user about whom there is data, and how much."""
+    """A user with stored data, and their record counts."""
 
     user: str
     memories: int = 0
     messages: int = 0
     spaces: int = 0
     sessions: int = 0
-    """The number of sessions, in anybody's spaces, in which the user takes part."""
+    """The number of sessions that the user takes part in, across all spaces."""
 
 
 class AgentCounts(NamedTuple):
@@ -32,7 +32,7 @@ class AgentCounts(NamedTuple):
 
 
 class SpaceOf(NamedTuple):
-    """A memory space of a person."""
+    """A person's memory space."""
 
     id: str
     description: str | None
@@ -40,7 +40,7 @@ class SpaceOf(NamedTuple):
 
 
 class Participation(NamedTuple):
-    """A session of the person (`own`) or of another user. `said`: the sequence ids of the person's events in it."""
+    """The person's (`own`) or another user's session. `said` lists the sequence ids of the person's events."""
 
     id: str
     space: str
@@ -50,18 +50,18 @@ class Participation(NamedTuple):
     created: int
     name: str | None = None
     events: int | None = None
-    """The number of all its events. Only the person's own named sessions have this, and a `name`."""
+    """The total event count. This and `name` are set only for the person's own named sessions."""
 
 
 class SessionPaging(NamedTuple):
-    """Selects a person's newest sessions, or the newest that are older than `before`."""
+    """Selects a person's newest sessions, optionally older than `before`."""
 
     limit: int
     before: PageEnd | None = None
 
 
 class CredentialOf(NamedTuple):
-    """A valid credential with a person's name."""
+    """An active credential in a person's name."""
 
     kind: str
     id: str
