@@ -4,7 +4,17 @@ import { showConversation } from "./conversations/conversation.js";
 import { showSession } from "./conversations/session.js";
 import { ApiError, request } from "./frame/api.js";
 import { $, h, userText } from "./frame/dom.js";
-import { hasRight, hooks, readRoute, route, session, showNavigation, showPane } from "./frame/frame.js";
+import {
+  hasRight,
+  hooks,
+  isAuditorOnly,
+  makeLink,
+  readRoute,
+  route,
+  session,
+  showNavigation,
+  showPane,
+} from "./frame/frame.js";
 import { goToIssuer, showSignIn, signIn, takeIssuerResponse, takeLinkCode } from "./frame/sign-in.js";
 import { showErasures } from "./log/erasures.js";
 import { showLog } from "./log/log.js";
@@ -21,6 +31,7 @@ const SCREENS = {
     erasures: showErasures,
     system: showSystem,
   },
+  AUDITOR_SCREENS = ["log", "session", "erasures", "system"],
   SESSION_CHECK = 5 * 60_000;
 let sessionChecked = 0;
 
@@ -28,13 +39,18 @@ async function showScreen() {
   readRoute();
   hooks.step = null;
   for (const leave of hooks.leave.splice(0)) leave();
-  const [name, ...rest] = route.path;
   try {
     if (Date.now() - sessionChecked > SESSION_CHECK) {
       Object.assign(session, { open: false }, await request("session"));
       sessionChecked = Date.now();
     }
     if (!hasRight("auditor")) route.at = null;
+    if (isAuditorOnly() && !AUDITOR_SCREENS.includes(route.path[0])) {
+      // A link to a user's page leads to that user's entries in the log.
+      history.replaceState(null, "", makeLink(["log"], { at: null, q: route.path[1] }));
+      readRoute();
+    }
+    const [name, ...rest] = route.path;
     showPane(null);
     showNavigation();
     freezeScreen();

@@ -6,6 +6,7 @@ import { formatActor, formatMoment, formatTime, shorten } from "../frame/format.
 import { makeLink, route } from "../frame/frame.js";
 import { renderMarkdown, stripMarkdown } from "../frame/markdown.js";
 
+const MINUTE = 60_000;
 const LONG = 1500;
 const LONG_DATA = 400;
 export const RESULT = "Tool result";
@@ -28,9 +29,13 @@ export function renderQuote(message, note = null) {
 /** Return a transcript with a heading for each day; `renderExtra` returns what stands beside a speaker. */
 export function renderMessages(messages, renderExtra = () => null) {
   const shownTime = route.at ?? Infinity;
-  const days = messages.map(({ created }) => formatTime(created, "week"));
-  return messages.map((message, n) => {
+  let shownDay = null;
+  return messages.map((message) => {
+    if (message.gap) return renderGap(message.number, message.gap);
     const { id, number, speaker, created, eventType } = message;
+    const day = formatTime(created, "week");
+    const isNewDay = day !== shownDay;
+    shownDay = day;
     const deleted = message.deleted?.at <= shownTime && message.deleted;
     const classes = [
       "article.turn",
@@ -41,7 +46,7 @@ export function renderMessages(messages, renderExtra = () => null) {
       id && id === route.id && "chosen",
     ];
     return [
-      days[n] !== days[n - 1] && h("p.dayline", days[n]),
+      isNewDay && h("p.dayline", day),
       h(
         classes.filter(Boolean).join("."),
         { "data-id": id, "aria-label": `${eventType ? "Event" : "Message"} ${number} from ${speaker}` },
@@ -53,7 +58,7 @@ export function renderMessages(messages, renderExtra = () => null) {
             h("b", userText(speaker)),
             h("time", { title: formatTime(created, "full") }, formatTime(created, "second")),
             eventType && h("span.chip", userText(eventType)),
-            eventType && message.updated && h("span", `updated ${formatMoment(message.updated)}`),
+            eventType && renderProvenance(message),
             renderWithdrawn(message),
             message.isPending &&
               h("span.chip.then", { title: "Not searched, given or learned until it has a reply" }, "pending"),
@@ -69,6 +74,21 @@ export function renderMessages(messages, renderExtra = () => null) {
       ),
     ];
   });
+}
+
+/** Return when an event was stored, if its writer gave it another time, and who changed it last. */
+function renderProvenance({ created, stored, updated, editor }) {
+  const isBackdated = Math.abs(new Date(created) - stored) >= MINUTE;
+  return [
+    isBackdated && h("span", { title: formatTime(stored, "full") }, `stored ${formatMoment(stored)}`),
+    updated && h("span", `updated ${formatMoment(updated)} by `, userText(formatActor(editor))),
+  ];
+}
+
+/** Return the placeholder for the erased events from `first` to `last`. */
+function renderGap(first, { last, time, actor }) {
+  const events = first === last ? `Event ${first} was` : `Events ${first} to ${last} were`;
+  return h("p.erased", `${events} erased on ${formatMoment(time)} by `, userText(formatActor(actor)), ".");
 }
 
 export const renderWithdrawn = ({ withdrawn }) =>

@@ -2,9 +2,9 @@
 
 import { request } from "../frame/api.js";
 import { $, fill, h, userText } from "../frame/dom.js";
-import { plural } from "../frame/format.js";
+import { formatTime, plural } from "../frame/format.js";
 import { createMoreButton } from "../frame/forms.js";
-import { makeLink, route, showPastBanner } from "../frame/frame.js";
+import { isAuditorOnly, makeLink, route, showPastBanner } from "../frame/frame.js";
 import { createSlider } from "../frame/time.js";
 import { renderMessages } from "./messages.js";
 
@@ -15,6 +15,7 @@ export async function showSession(user, id) {
   const log = await loadNewest(id);
   if (location.hash !== address) return;
 
+  const userLink = h("a");
   const title = h("h1");
   const summary = h("span.sub.small.num", { role: "status" });
   const slider = h("div");
@@ -25,13 +26,17 @@ export async function showSession(user, id) {
     const time = route.at ?? Infinity;
     const { session, events } = foldSession([...log.first, ...entries], time);
     const count = plural(events.filter(({ stored, deleted }) => stored <= time && !deleted).length, "event");
-    const erasedCount = countErased(log.facts);
+    const erasures = findErasures(log.facts);
+    const erasedCount = erasures.size;
+    const owner = user || session.participants?.[0] || "";
+    userLink.href = isAuditorOnly() ? makeLink(["log"], { q: owner, at: null }) : makeLink(["person", owner]);
+    fill(userLink, userText(owner));
     fill(title, userText(session.named ? session.deduplication_key : session.description || "Session"));
     fill(summary, log.next ? `the latest ${count}` : count, erasedCount > 0 && `, and ${erasedCount} erased or expired`);
     fill(
       area,
       log.next && h("p.older", createMoreButton("Show earlier events", () => loadEarlier(id, log), drawLoaded)),
-      renderMessages(events.map(toMessage)),
+      renderMessages(insertGaps(events.map(toMessage), erasures)),
       !events.length && !log.next && h("p.empty", "This session has no events."),
     );
     showPastBanner();
@@ -41,7 +46,6 @@ export async function showSession(user, id) {
     fill(slider, entries.length > 0 && createSlider(entries, draw));
     draw();
   }
-  const userLink = h("a", { href: makeLink(["person", user]) }, userText(user));
   fill($("main"), h("div.head.ruled", h("div.title", userLink, h("span.quiet", "/"), title, summary), slider), area);
   drawLoaded();
 }
@@ -68,13 +72,32 @@ async function loadEarlier(id, log) {
 const addTimes = (facts) =>
   facts.filter(({ time }) => time !== null).map((entry) => ({ ...entry, at: Date.parse(entry.time) }));
 
-/** Count the events that these facts show as erased or expired. */
-function countErased(facts) {
-  const subjects = facts.flatMap(({ erased, took, expired, subject }) =>
-    expired ? Object.keys(expired) : erased || took ? [subject] : [],
-  );
-  return new Set(subjects.filter((subject) => subject.startsWith("event/"))).size;
+/** Return the `time` and `actor` of each erasure that these facts show, by the sequence id of the erased event. */
+function findErasures(facts) {
+  const erasures = new Map();
+  for (const fact of facts) {
+    const { erased, took, expired, subject } = fact;
+    const subjects = expired ? Object.keys(expired) : erased || took ? [subject] : [];
+    for (const name of subjects.filter((name) => name.startsWith("event/")))
+      erasures.set(toSequenceId(name), { time: (erased ?? fact).time, actor: (erased ?? fact).actor });
+  }
+  return erasures;
 }
+
+/** Add a `gap` in the place of erased events. Consecutive events that one actor erased on one day share a gap. */
+function insertGaps(messages, erasures) {
+  const gaps = [];
+  for (const [number, erasure] of [...erasures].sort(([left], [right]) => left - right)) {
+    const previous = gaps.at(-1)?.gap;
+    const isSameDay = previous && formatTime(previous.time, "day") === formatTime(erasure.time, "day");
+    if (isSameDay && previous.last === number - 1 && previous.actor === erasure.actor)
+      Object.assign(previous, erasure, { last: number });
+    else gaps.push({ number, gap: { ...erasure, last: number } });
+  }
+  return [...messages, ...gaps].sort((left, right) => left.number - right.number);
+}
+
+const toSequenceId = (subject) => Number(subject.split("/").at(-1));
 
 /** Return a session and its events at a time. Later events are included as first written, and are shown dimmed. */
 function foldSession(entries, time) {
@@ -85,10 +108,10 @@ function foldSession(entries, time) {
     const event = events.get(subject);
     if (what === "session-created") Object.assign(session, fields);
     else if (what === "event-appended")
-      events.set(subject, { ...fields, number: Number(subject.split("/").at(-1)), stored: at });
+      events.set(subject, { ...fields, number: toSequenceId(subject), stored: at });
     else if (at > time) continue;
     else if (what === "session-updated") Object.assign(session, fields);
-    else if (what === "event-updated" && event) Object.assign(event, fields, { updated: at });
+    else if (what === "event-updated" && event) Object.assign(event, fields, { updated: at, editor: entry.actor });
     else if (what === "event-deleted" && event) event.deleted = entry;
   }
   return { session, events: [...events.values()] };

@@ -6,6 +6,8 @@ import { formatActor, formatTime } from "./format.js";
 export const route = { path: ["people"], at: null, q: "", min: 0, id: null };
 export const session = { rights: [], tenant: "", name: "" };
 export const hasRight = (right) => session.rights.includes(right);
+/** Whether this session may read the log and sessions, but not the screens of users. */
+export const isAuditorOnly = () => hasRight("auditor") && !hasRight("program") && !hasRight("person");
 /** The keyboard actions of the current screen; `show` draws it again, `leave` ends its work. */
 export const hooks = { show: () => {}, step: null, out: () => {}, leave: [] };
 
@@ -93,14 +95,15 @@ function replaceIfChanged(parent, ...children) {
 }
 
 export function showNavigation() {
-  const now = ["person", "talk", "session"].includes(route.path[0]) ? "people" : route.path[0];
+  const home = isAuditorOnly() ? "log" : "people";
+  const now = ["person", "talk", "session"].includes(route.path[0]) ? home : route.path[0];
   $("rail").hidden = false;
   $("shell").classList.remove("bare");
   replaceIfChanged(
     $("nav"),
     h(
       "ul",
-      PLACES.map(([path, name]) =>
+      PLACES.filter(([path]) => path !== "people" || !isAuditorOnly()).map(([path, name]) =>
         h("li", h("a", { href: makeLink([path], { at: null }), "aria-current": now === path && "page" }, name)),
       ),
     ),

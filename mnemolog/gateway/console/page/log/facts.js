@@ -1,9 +1,10 @@
 /* Describe the entries of the log in words. Their details show the log's own names. */
 
+import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
-import { copyText, h, renderProperties, userText } from "../frame/dom.js";
+import { copyText, fill, h, renderProperties, userText } from "../frame/dom.js";
 import { formatActor, formatTime, plural } from "../frame/format.js";
-import { hasRight, makeLink, showPane } from "../frame/frame.js";
+import { hasRight, isAuditorOnly, makeLink, showPane } from "../frame/frame.js";
 import { undoWriter } from "../memories/undo.js";
 import { offerReceipt } from "./erasures.js";
 
@@ -111,10 +112,19 @@ export function renderFactText(entry) {
     : h("span.quiet", kind);
 }
 
+/** Return a link to an entry's session. The session's name is filled in when its first entry has been loaded. */
+function linkToSession(entry, id) {
+  const link = h("a", { href: makeLink(["session", entry.invokerID ?? "", id], { at: null }) }, "Open the session");
+  request("audit/changes", { query: { stream: id, after: "start", limit: 1 } })
+    .then(({ entries: [first] }) => first?.fields?.named && fill(link, userText(first.fields.deduplication_key)))
+    .catch(() => {}); // The link works without the name.
+  return link;
+}
+
 /** Show all details of an entry. */
 export function showFact(entry) {
   const at = Date.parse(entry.time),
-    id = entry.stream.split("/").at(-1);
+    [kind, id] = entry.stream.split("/").slice(-2);
   showPane(
     [
       h("p.full", renderFactText(entry)),
@@ -124,11 +134,13 @@ export function showFact(entry) {
         ["By", entry.actor],
         ["User", entry.invokerID && userText(entry.invokerID)],
         ["Agent", entry.agentID && userText(entry.agentID)],
+        ["Session", kind === "session" && linkToSession(entry, id)],
         ["Position", h("span.mono", entry.position)],
         ["Stream", h("button.link.mono", { onclick: () => copyText(entry.stream, "Name") }, entry.stream)],
         ["Command", h("button.link.mono", { onclick: () => copyText(entry.command, "Id") }, entry.command)],
       ]),
       entry.agentID &&
+        !isAuditorOnly() &&
         h(
           "div.tools",
           h(

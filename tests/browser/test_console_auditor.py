@@ -1,0 +1,66 @@
+"""What a token with only the `auditor` right can see in the console."""
+
+import pytest
+
+from mnemolog import Memory
+from tests.support.browser.house import House
+from tests.support.browser.tabs import MARKUP
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(scope="module")
+def shop(browser, tmp_path_factory):
+    """Return a server with one session, which has a backdated, a corrected and three erased events."""
+    with House(tmp_path_factory.mktemp("shop")) as house:
+        with Memory(house.server.url, token=house.token("program", name="shop")) as memory:
+            order = memory.session(f"order {MARKUP}", user="ida")
+            order.add("refund.approved", {"content": "Approved."}, created="2021-05-15T03:04:05Z")
+            order.add_many({"type": "note", "body": {"content": f"Note {number}."}} for number in range(1, 7))
+        with Memory(house.server.url, token=house.token("program", name="support")) as memory:
+            order = memory.session(f"order {MARKUP}", user="ida")
+            order.update(1, body={"content": "Corrected."})
+            for sequence in (2, 3, 5):
+                order.delete_event(sequence)
+        yield house
+
+
+@pytest.fixture(scope="module")
+def tab(browser, shop):
+    tab = browser.tab(f"{shop.server.url}/console")
+    tab.see("Sign in to mnemolog")
+    tab.write(shop.token("auditor"))
+    tab.key("Enter")
+    tab.see("Sign out")
+    yield tab
+    assert not [url for url in tab.asked() if url.endswith("/x")], "a text was taken for markup"
+    tab.ask("Page.close")
+
+
+def read_texts(tab, selector):
+    return tab.eval(f"[...document.querySelectorAll('{selector}')].map((element) => element.innerText)")
+
+
+def test_an_auditor_clicks_from_the_log_to_a_session_and_sees_its_whole_story(tab):
+    tab.see("Corrected.")
+    assert read_texts(tab, "h1") == ["Log"]
+    assert read_texts(tab, "nav a") == ["Log", "Erasures", "System"]
+    tab.click("Corrected.", "[role=row]")
+    tab.until("document.querySelector('#pane a')?.innerText.startsWith('order')")
+    tab.click(f"order {MARKUP}", "#pane a")
+
+    tab.see("4 events, and 3 erased or expired")
+    backdated, corrected, first_gap, untouched, second_gap, _ = read_texts(tab, ".turn, p.erased")
+    assert "stored " in backdated
+    assert "by support" in corrected
+    assert "stored" not in corrected + untouched
+    assert first_gap.startswith("Events 2 to 3 were erased on ")
+    assert second_gap.startswith("Event 5 was erased on ")
+    assert second_gap.endswith("by support.")
+
+
+@pytest.mark.parametrize(("place", "title"), [("person/ida", "Log"), ("erasures", "Erasures"), ("system", "System")])
+def test_no_address_leads_an_auditor_to_an_error(tab, place, title):
+    tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
+    tab.until("document.querySelector('h1, [role=alert]')")
+    assert read_texts(tab, "h1, .away") == [title]
