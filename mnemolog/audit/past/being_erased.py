@@ -182,7 +182,6 @@ class VisibilityFilter:
     def __init__(self, hiding: HidingReader) -> None:
         """`hiding` must have read the log to its end."""
         self._hiding = hiding
-        self._stream_fields: dict[str, Mapping[str, Any]] = {}  # by stream, from its first fact
 
     def __call__(self, record: FactRecord) -> bool:
         """Return whether readers may still see a fact."""
@@ -192,11 +191,8 @@ class VisibilityFilter:
         if kind in _NAMING_TYPES:
             return False
 
-        fact = decode_fact(record, linked=False)
-        if isinstance(fact.payload, MemoryAdded | SessionCreated):
-            self._stream_fields[fact.stream] = _extract_fields(fact)
-        fields = self._stream_fields.get(fact.stream) or _extract_fields(fact)
-        return self._hiding.hides(fact.stream, fact.subject, fields) is None
+        self._hiding.remember_parent(record)
+        return not self._hiding.among([decode_fact(record, linked=False)])
 
 
 def _extract_fields(fact: Fact) -> Mapping[str, Any]:

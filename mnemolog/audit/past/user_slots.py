@@ -5,6 +5,7 @@ The caller says which slots to read. Which of their facts are the user's, and wh
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Sequence
 
 from mnemolog.audit.log_reader import Facts, FilteredReader
@@ -44,19 +45,24 @@ class _ReplaySize:
     """Measures a user's stored facts, and separately the erasures and the facts that they have erased."""
 
     def __init__(self) -> None:
-        self._sizes: dict[tuple[str, int], int] = {}  # by stream and version
+        self._sizes: dict[int, dict[int, int]] = defaultdict(dict)  # by slot and ordinal
+        self._stored_count = 0
         self._stored_bytes = 0
         self._erased_bytes = 0
 
     def add(self, fact: Fact, byte_count: int) -> None:
         """Count a fact. Raises ReplayTooLarge if reading on would take too long."""
         if not isinstance(fact.payload, Erased):
-            self._sizes[fact.stream, fact.version] = byte_count
+            self._sizes[fact.slot][fact.ordinal] = byte_count
+            self._stored_count += 1
             self._stored_bytes += byte_count
-            check_size(len(self._sizes) // _UNCOMPACTED_FACTOR, self._stored_bytes // _UNCOMPACTED_FACTOR)
+            check_size(self._stored_count // _UNCOMPACTED_FACTOR, self._stored_bytes // _UNCOMPACTED_FACTOR)
             return
 
-        freed_bytes = sum(self._sizes.pop((fact.stream, erased.version), 0) for erased in fact.payload.took)
+        sizes = self._sizes[fact.slot]
+        freed_sizes = [sizes.pop(erased.ordinal) for erased in fact.payload.took if erased.ordinal in sizes]
+        freed_bytes = sum(freed_sizes)
+        self._stored_count -= len(freed_sizes)
         self._stored_bytes -= freed_bytes
         self._erased_bytes += freed_bytes + byte_count
         if self._erased_bytes > MAX_ERASED_MIB << 20:
@@ -65,7 +71,7 @@ class _ReplaySize:
 
     def check(self) -> None:
         """Raise ReplayTooLarge if the facts that are not erased exceed a limit."""
-        check_size(len(self._sizes), self._stored_bytes)
+        check_size(self._stored_count, self._stored_bytes)
 
 
 async def replay_slots(

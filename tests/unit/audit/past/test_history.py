@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
-from mnemolog.audit.past.history import Change, history, lines, select_owned_facts
+from mnemolog.audit.past.history import Change, history, lines
+from mnemolog.audit.past.writes import find_owned_streams
+from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.values.records import FactRecord
+from mnemolog.workers.retention import eraser
+from tests.support.audit.routes import audits_of
 from tests.support.given import NOON, TICK, Story, given
+from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import (
     add_memory,
     add_message,
@@ -111,14 +118,18 @@ def test_each_credential_is_diffed_only_against_its_own_history() -> None:
 
 
 def test_an_owners_history_has_only_that_owners_streams() -> None:
-    """Of a slot's facts those of this agent and invoker; of what is erased to its end nobody can tell whose it was."""
-    story = given(
-        add_memory("mine"), add_message("mine too"), add_memory("not mine", invoker="bob"), add_memory("gone")
-    )
-    story.when(delete_memory(story.id("memory")))
-    mine, unknown = select_owned_facts(compacted(story), "bot", "ann")
-    assert [entry.what for entry in history(mine)] == ["memory-added", "message-added"]
-    assert unknown == 1
+    """The owner of a stream that was erased completely is unknown, so that stream is only counted."""
+    line = Pipeline()
+    gone = line.say(add_memory("mine"), add_message("mine too"), add_memory("not mine", invoker="bob"), add_memory("x"))
+    line.say(delete_memory(gone))
+    while proposals := eraser.proposals(line.sequencings[0].state, bytes):
+        asyncio.run(line.log.append(0, proposals))
+        asyncio.run(line.sequencings[0].step())
+
+    answer = asyncio.run(audits_of(line).history(AuditQuestion("acme", agent="bot", invoker="ann")))
+    assert [entry["what"] for entry in answer["entries"]] == ["memory-added", "message-added"]
+    assert answer["unknownStreams"] == 1
+    assert len(asyncio.run(find_owned_streams(line.log, 1, ("acme", "bot", "ann")))) == 2
 
 
 def test_of_two_long_texts_only_the_difference_is_shown() -> None:

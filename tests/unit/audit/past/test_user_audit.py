@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from mnemolog.audit import verifier
+from mnemolog.audit.past.rereading import Rereader
 from mnemolog.audit.past.state_at import Moment, ReplayPlan
 from mnemolog.audit.past.user_audit import replay_user
 from mnemolog.audit.past.user_facts import UserFacts
@@ -207,6 +208,21 @@ def test_the_routes_list_an_erased_memory_as_they_do_with_its_agent():
     assert server.sap("GET", "/audit/history?invokerID=ann&stream=x").status_code == 400
     assert server.sap("GET", "/audit/state?invokerID=ann&asOf=0:1").status_code == 400
     assert served(shop, roles=()).sap("GET", "/audit/history?invokerID=ann").status_code == 403
+
+
+def test_guarantee_7_an_export_leaves_out_what_is_erased_while_it_is_written(tmp_path, monkeypatch):
+    shop = Shop(1)
+    expected = read_own_copy(shop) - {"memory", "chat", "session", "asked", "reply", "guest"}
+    erasures = [commands.erase_owner(), commands.erase("space", shop.space)]
+    read = Rereader.read
+
+    async def erase_and_read(*arguments):
+        while erasures:
+            await asyncio.to_thread(shop.say, erasures.pop())
+        return await read(*arguments)
+
+    monkeypatch.setattr(Rereader, "read", erase_and_read)
+    assert find_words(export(shop, tmp_path)) == expected
 
 
 def test_an_altered_fact_is_not_exported(tmp_path, monkeypatch):
