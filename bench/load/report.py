@@ -39,11 +39,12 @@ class LoadReport:
                 for quarter in range(4)
             ],
             "memory MiB": {
-                name: self._held(name, seconds) for name in sorted({n for _, sizes in self.memory for n in sizes})
+                name: self._summarize_memory(name, seconds)
+                for name in sorted({n for _, sizes in self.memory for n in sizes})
             },
         }
 
-    def _held(self, name: str, seconds: float) -> dict[str, float]:
+    def _summarize_memory(self, name: str, seconds: float) -> dict[str, float]:
         quarters = [
             [
                 sizes[name] / _MIB
