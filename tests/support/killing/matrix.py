@@ -12,13 +12,15 @@ from functools import partial
 from kafka import KafkaAdminClient
 
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.process.clock import now
 from mnemolog.producers import Publisher
 from mnemolog.projections.redis_store.client import TIMEOUT_SECONDS
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_expiry import delete_old
 from tests.support.killing.cuts import CUTS
 from tests.support.killing.load import GATEWAY_TENANT, Load
@@ -26,12 +28,11 @@ from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.killing.qdrant_nodes import qdrant_node
 from tests.support.killing.verdict import verdict
+from tests.support.system.sequencers import everything
 from tests.support.waiting import until
 
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
-_BATCH = 500
-"""Commands that an act publishes at once. The load's writes to that partition wait behind them."""
 _AUDITED_PER_SECOND = 300
 """Facts that an auditor checks at the least. It manages 2,000 on two cores, beside the load and all other processes."""
 
@@ -50,17 +51,16 @@ def router(deployment: Deployment, load: Load) -> float:
 
 
 def offsets(deployment: Deployment, load: Load) -> float:
-    """Kill all routers and delete their offsets, when neither a command nor the window recalls the erased person."""
+    """Kill all routers and delete their offsets, after deleting the commands that mention the erased person."""
     cluster, slot = deployment.cluster, slot_of(GATEWAY_TENANT, "assistant", load.erased)
+    partition = partition_of(slot, cluster.partitions)
     neighbour = next(name for name in map(str, itertools.count()) if slot_of("other", "assistant", name) == slot)
-    # These only fill the idempotency window. A system message gets no vector, which each later verdict would read.
+    # This message's outcome shows how far the partition is decided. A system message gets no vector.
     message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "SYSTEM", "content": "hi"}
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
-        for _ in range(Rules().window_size // _BATCH + 1):
-            receipts = [publisher.add_message(**message) for _ in range(_BATCH)]
-            decided = publisher.outcome(receipts[-1], TIMEOUT).position.offset
-    asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition_of(slot, cluster.partitions): decided}))
+        decided = publisher.outcome(publisher.add_message(**message), TIMEOUT).position.offset
+    asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition: decided}))
     routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()
     for node in routers:
         node.kill()
@@ -69,7 +69,21 @@ def offsets(deployment: Deployment, load: Load) -> float:
     for node in routers:
         node.start()
     asyncio.run(wait_forwarded(cluster, 2 * TIMEOUT))
-    return time.monotonic() - began
+    seconds = time.monotonic() - began
+
+    # For a day, the sequencer would answer a replayed event as a retry, so the facts alone cannot reveal a replay.
+    commands = asyncio.run(_read_commands(cluster, partition))
+    replayed = [record for record in commands if "inbox" in record.headers and load.erased.encode() in record.value]
+    assert not replayed, "a router has forwarded the erased person's event again"
+    return seconds
+
+
+async def _read_commands(cluster: Cluster, partition: int) -> list[CommandRecord]:
+    log = KafkaLog(cluster)
+    try:
+        return await everything(log, "commands", partition)
+    finally:
+        await log.close()
 
 
 def projector(deployment: Deployment, load: Load) -> float:
