@@ -65,6 +65,10 @@ def test_residue_prints_the_bytes_of_an_expired_message():
     assert "bytes in the facts" in output
 
 
+def test_window_prints_the_bytes_of_a_key():
+    assert "bytes per key" in run_benchmark("bench.window", "--commands", 600, "--keys", 1_000, "--cold", "--once")
+
+
 def test_rewrites_prints_a_line_for_each_phase():
     output = run_benchmark(
         "bench.rewrites", "--megabytes", 1, "--guests", 1, constants={"bench.rewrites._QUIET_SECONDS": 1}
