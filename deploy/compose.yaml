@@ -51,7 +51,7 @@ x-worker: &worker
   environment:
     <<: *settings
     MNEMOLOG_HEALTH_PORT: "8081"
-  healthcheck:
+  healthcheck: &worker-check
     test:
       - CMD-SHELL
       - no_proxy=127.0.0.1 python -c
@@ -192,6 +192,9 @@ services:
     <<: *worker
     volumes: ["secrets:/secrets:ro", /data]
     stop_grace_period: 90s
+    healthcheck:
+      <<: *worker-check
+      start_period: 30m  # the gateway waits while large snapshots are checked or rebuilt
     command: [mnemolog, worker, sequencer]
 
   projector:
