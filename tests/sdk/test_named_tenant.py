@@ -12,7 +12,7 @@ from mnemolog.client import Invalid
 pytestmark = pytest.mark.sdk
 
 
-def test_only_the_tokens_own_tenant_is_accepted(server, tenant, capsys):
+def test_guarantee_8_only_the_tokens_own_tenant_is_accepted(server, tenant, capsys):
     token = server.token(tenant, "ann")
 
     async def add(name):

@@ -10,7 +10,7 @@ from tests.support.pipeline import Pipeline
 from tests.support.simulation import invariants
 
 SECRET = "zebrafinch"
-"""A word that is only in the data that the workload erases."""
+"""A word that is only in the data that the workload erases, and in its rejected commands."""
 
 
 @dataclass(frozen=True)
@@ -66,11 +66,11 @@ def make_workload():
 
     run(sample_commands.add_event(count=2))
     run(sample_commands.put_memory("drink", "coffee", expected=1))
-    run(sample_commands.put_memory("drink", "cocoa", expected=1))
+    run(sample_commands.put_memory("drink", SECRET, expected=1))
 
     run(sample_commands.delete_memory(memory))
     run(sample_commands.delete_message(message))
-    run(CommandRecord("0", {"ce_id": "unreadable"}, b"{"))
+    run(CommandRecord("0", {"ce_id": "unreadable"}, b"{" + SECRET.encode()))
 
     run(sample_commands.add_messages("later", "still later"))
     run(sample_commands.add_event())

@@ -117,7 +117,7 @@ def test_a_restored_folder_goes_on(run: Run, data: Path, tmp_path: Path, story: 
     assert run("erasures", "apply", str(later), where=tmp_path / "fourth").out.startswith("0 restored items")
 
 
-def test_a_list_knows_the_owners_that_a_backup_had_erased(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_7_a_list_knows_the_owners_that_a_backup_had_erased(run: Run, data: Path, tmp_path: Path) -> None:
     """It is of the same log: nothing has come back, and nothing of the backup is unknown to it."""
     bring(data, sample_commands.add_memory("one"))
     bring(data, sample_commands.erase_owner())
@@ -148,7 +148,7 @@ def test_guarantee_7_an_owner_who_was_being_erased_in_a_backup_is_in_no_restored
     assert not files_with(new, "a-name-to-be-forgotten")
 
 
-def test_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_7_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_path: Path) -> None:
     """No list, the backup's own, one cut short, one of another log: each is refused by what is wrong with it."""
     bring(data, sample_commands.add_memory("one"))
     bring(data, sample_commands.add_memory("two"))
@@ -171,7 +171,7 @@ def test_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_pat
     assert run("restore", str(backup), "--erasures", str(foreign), "--force", where=new).code == 0
 
 
-def test_a_backup_is_checked_and_replaces_nothing(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_9_a_backup_is_checked_and_replaces_nothing(run: Run, data: Path, tmp_path: Path) -> None:
     """A changed or incomplete backup is refused; neither a backup nor a restore writes over what is there."""
     bring(data, sample_commands.add_memory("one"))
     decided(run)
@@ -231,7 +231,7 @@ def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, dat
 
 
 @pytest.mark.parametrize("name", ["backup", "backup.tar"])
-def test_a_backup_is_flushed_to_disk_before_it_gets_its_name(run, data, tmp_path, monkeypatch, name):
+def test_guarantee_9_a_backup_is_flushed_to_disk_before_it_gets_its_name(run, data, tmp_path, monkeypatch, name):
     bring(data, sample_commands.add_memory("likes tea"))
     decided(run)
     target, flushes = tmp_path / name, []

@@ -57,7 +57,7 @@ def test_guarantee_7_a_backup_from_the_time_of_a_hold_is_restored_without_the_pe
     assert list_texts("restored", "bob") == ["Bob likes tea."]
 
 
-def test_a_later_hold_is_placed_again_and_follows_later_lists(run: Run, data: Path) -> None:
+def test_guarantee_7_a_later_hold_is_placed_again_and_follows_later_lists(run: Run, data: Path) -> None:
     """What was deleted before the hold goes. The list has neither the name nor the reason."""
     with Memory(data) as memory:
         memory.add("Cynthia signed.", user="cynthia")
@@ -220,7 +220,9 @@ def test_guarantee_7_a_write_that_waited_during_the_backup_does_not_come_back(ru
     assert not find_files(Path("restored"), b"asthma")
 
 
-def test_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that_works(run: Run, data: Path) -> None:
+def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that_works(
+    run: Run, data: Path
+) -> None:
     """A copy from before the erasure stands for a repaired folder that has lost its record."""
     with Memory(data) as memory:
         memory.add("Ann likes tea.", user="ann")

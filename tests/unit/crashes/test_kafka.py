@@ -1,6 +1,7 @@
 """Transactions, fencing and acknowledgements on a real Kafka."""
 
 import asyncio
+import secrets
 import subprocess
 import sys
 from contextlib import asynccontextmanager
@@ -18,15 +19,17 @@ from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import CONTROL_KEY, DeadLetter, FactRecord, OutcomeRecord, Position, Transaction
-from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
-from mnemolog.producers import Publisher
+from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES, USAGE
+from mnemolog.producers import Publisher, PublishError
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.log.kafka_topics import fetch_topics
 from tests.support import sample_commands
 from tests.support.crashes.calls import each_crash
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import given
-from tests.support.system.sequencers import envelope, everything
+from tests.support.simulation import invariants
+from tests.support.system.sequencers import Sequencers, envelope, everything
 from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.unit
@@ -87,7 +90,7 @@ async def find_parts(log, transaction):
     keys = {record.key for record in facts}
     return {
         **{record.key: record.key in keys for record in transaction.facts},
-        "tombstone": transaction.tombstones[0] in keys,
+        "tombstone": any(fact.key in transaction.tombstones and fact.value is None for fact in facts),
         "position": any(fact.key == CONTROL_KEY and fact.headers["command"] == transaction.last for fact in facts),
         "outcome": transaction.last in {outcome.key for _, outcome in await log.outcomes(0, 0, 100)},
         "dead letter": transaction.last in await log.find_dead_letters(0),
@@ -142,8 +145,8 @@ def test_guarantee_1_a_sequencer_in_another_process_fences_this_one(cluster):
             await log.commit(0, make_transaction("0"))
             command = [sys.executable, "-c", TAKE_OVER, cluster.servers, cluster.prefix]
             await asyncio.to_thread(subprocess.run, command, check=True)
-            with pytest.raises(Fenced):
-                await log.commit(0, make_transaction("1"))
+            with pytest.raises(Fenced):  # Even a transaction without records must show that.
+                await log.commit(0, Transaction(Position(0, 1), "0", control=False))
 
     asyncio.run(run())
 
@@ -232,6 +235,94 @@ def test_guarantee_9_an_append_fails_unless_the_broker_has_acknowledged_it(clust
         assert first_producer is not second_producer
 
     asyncio.run(run())
+
+
+def test_guarantee_10_foreign_records_among_the_commands_and_the_facts_block_nothing(cluster, tmp_path):
+    async def run():
+        async with cluster.producer() as producer:
+            for topic in (COMMANDS, FACTS):
+                for key, value, headers in [
+                    (b"stray", b"", []),
+                    (b"\xff", b"\xff", [("ce_id", b"\xff"), ("actor", None)]),
+                ]:
+                    await producer.send_and_wait(cluster.topic(topic), value, key, 0, headers=headers)
+
+        async with Sequencers(cluster, tmp_path) as sequencers:
+            await sequencers.append(envelope(sample_commands.add_memory()))
+            unreadable, valid = await sequencers.drain()
+            assert (unreadable.result.reason, type(valid.result)) == (Reason.MALFORMED, Accepted)
+            assert len(invariants.facts_of(await sequencers.facts())) == 1
+            await until_async(lambda: sequencers.log.find_dead_letters(0), accept=lambda letters: len(letters) == 2)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("call", ["submit", "publish"])
+def test_guarantee_3_each_of_two_commands_with_one_id_gets_its_own_outcome_from_a_gateway(cluster, tmp_path, call):
+    """The gateway sends at once after its start, so it must wait until it listens for outcomes."""
+
+    async def run():
+        store = MemoryStore()
+        await store.apply(0, 0, [], Checkpoint(9, Position(0, 9)))
+        async with open_log(cluster) as log, Sequencers(cluster, tmp_path) as sequencers:
+            await sequencers.append(envelope(sample_commands.add_memory("tea"), identifier="key"))
+            gateway = KafkaCommands(cluster, log, store, write_wait=30, admit=AsyncMock())
+            command = envelope(sample_commands.add_memory("coffee"), identifier="key")
+            answer = asyncio.create_task(
+                gateway.submit(command) if call == "submit" else gateway.publish([command], 30)
+            )
+            assert len(await log.commands(0, 1, 1)) == 0
+            gateway.start()
+            try:
+                await until_async(lambda: log.commands(0, 1, 1))
+                await sequencers.drain()
+                return await answer if call == "submit" else (await answer)[0].outcome
+            finally:
+                await gateway.stop()
+
+    assert asyncio.run(run()).result.reason is Reason.KEY_REUSED
+
+
+@pytest.mark.parametrize("inbox", [False, True])
+def test_guarantee_3_a_publisher_gives_a_key_the_same_command_id_each_time(cluster, inbox):
+    options = {"tenant": "acme", "actor": "agent/planner", "topic_prefix": cluster.prefix, "inbox": inbox}
+    with Publisher(cluster.servers, **options) as publisher:
+        ids = [publisher.add_memory(agent="bot", invoker="ann", content="tea", key=key).id for key in ("a", "a", "b")]
+    assert ids[0] == ids[1] != ids[2]
+
+
+def test_guarantee_9_a_publisher_reports_a_command_that_the_broker_has_rejected(kafka):
+    tiny = {"cleanup.policy": "delete", "message.timestamp.type": "LogAppendTime", "max.message.bytes": "500"}
+    cluster = kafka.topics(1, {COMMANDS: tiny})
+    with Publisher(cluster.servers, tenant="acme", actor="agent/planner", topic_prefix=cluster.prefix) as publisher:
+        publisher.add_memory(agent="bot", invoker="ann", content=secrets.token_hex(2_000))
+        with pytest.raises(PublishError):
+            publisher.flush()
+
+
+def test_guarantee_9_a_worker_refuses_a_topic_that_would_delete_facts(kafka):
+    cluster = kafka.topics(1, {FACTS: {"cleanup.policy": "delete"}})
+
+    async def run():
+        async with open_log(cluster) as log:
+            await log.start()
+
+    with pytest.raises(Unavailable, match=r"cleanup\.policy is delete"):
+        asyncio.run(run())
+
+
+def test_guarantee_7_new_topics_delete_erased_data_in_time_and_no_unread_command(cluster):
+    """Waiting for these times is impossible, so the test reads the settings from the broker."""
+    hour = 3_600_000
+    topics = asyncio.run(fetch_topics(cluster, [COMMANDS, INBOX, FACTS, USAGE]))
+    for name in (FACTS, USAGE):
+        settings = topics[cluster.topic(name)].settings
+        assert settings["cleanup.policy"] == "compact"
+        assert max(int(settings["max.compaction.lag.ms"]), int(settings["segment.ms"])) <= 6 * hour
+    for name in (COMMANDS, INBOX):
+        settings = topics[cluster.topic(name)].settings
+        assert (int(settings["retention.ms"]), settings["retention.bytes"]) == (7 * 24 * hour, "-1")
+        assert int(settings["segment.ms"]) <= 6 * hour
 
 
 # A single broker cannot show the effect of `acks`, so these tests read the clients' effective settings.

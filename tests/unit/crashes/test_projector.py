@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,8 +13,9 @@ from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.client import Link
 from mnemolog.projections.redis_store.plan import name_release
 from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.versions import RedisVersions
 from tests.support import sample_commands
-from tests.support.crashes.calls import ERRORS, Killed, each_crash
+from tests.support.crashes.calls import ERRORS, Killed, each_crash, each_pause
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.store import MemoryStore
 from tests.support.pipeline import Pipeline
@@ -117,7 +117,12 @@ def test_guarantee_6_redis_stores_each_batch_with_its_checkpoint():
 
     async def run(crash):
         async with open_corner() as corner:
-            request_rewrite = AsyncMock()
+            requested_at = []
+
+            async def request_rewrite():
+                checkpoint = await corner.store().checkpoint(0)
+                requested_at.append(checkpoint.offset if checkpoint else 0)
+
             store = RedisStore(client.connect(corner.url), app=corner.app, dropping=request_rewrite)
             with crash:
                 await project(Projector(history.log, store, batch_size=BATCH))
@@ -128,7 +133,9 @@ def test_guarantee_6_redis_stores_each_batch_with_its_checkpoint():
                 applied = frozen([record for record in records if record.offset < checkpoint.offset])
                 await same_store(corner, store, await invariants.rebuilt(applied), 1)
                 # Without this request, the erased row would stay in Redis' files.
-                assert request_rewrite.called or checkpoint.offset <= first_erasure
+                assert requested_at or checkpoint.offset <= first_erasure
+                # The files may be rewritten before the row is dropped, so the request is repeated afterwards.
+                assert crash.place or requested_at[-1] > first_erasure
             else:
                 assert not await corner.keys()
 
@@ -187,3 +194,25 @@ def test_guarantee_6_a_rebuild_that_is_killed_at_any_step_harms_no_reader_and_le
 
     for crash in each_redis_crash():
         asyncio.run(run(crash))
+
+
+def test_guarantee_5_a_write_at_any_step_of_a_rebuilds_handover_stays_readable():
+    async def run(history, command, pause):
+        async with open_corner() as corner:
+            live_projector = Projector(history.log, corner.store())
+            await project(live_projector)
+
+            async def write():
+                await history.log.append(0, [command])
+                await history.sequencings[0].step()
+                await project(live_projector)
+
+            pause.meanwhile = write
+            with pause:
+                assert (await Rebuild(history.log, corner.versions(), corner.store, 1).run()).flipped
+            rows = (await invariants.rebuilt(history.log)).all_rows[0]
+            assert await corner.store().rows(0, list(rows)) == list(rows.values())
+
+    for pause in each_pause((RedisVersions, "move", "make_live")):
+        history = make_history()
+        asyncio.run(run(history, history.record(sample_commands.add_memory("written meanwhile")), pause))

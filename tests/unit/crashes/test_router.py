@@ -2,10 +2,10 @@
 
 import asyncio
 import json
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from itertools import count
-from unittest.mock import AsyncMock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
@@ -34,7 +34,7 @@ class Inbox:
     """Partition 0 of an inbox, and what has been published to it."""
 
     def __init__(self, cluster, producer):
-        self._cluster = cluster
+        self.cluster = cluster
         self._producer = producer
         self._rounds = 0
         self._unreadable = set()
@@ -43,28 +43,35 @@ class Inbox:
     def publish(self):
         """Publish an event for each user, and an unreadable record."""
         events = [inbox_event(f"{user} {self._rounds}", user=user, text=str(self._rounds)) for user in USERS]
-        sent = [
-            self._producer.send(self._cluster.topic(INBOX), value, b"key", partition=0) for value in (*events, b"{")
-        ]
+        sent = [self._producer.send(self.cluster.topic(INBOX), value, b"key", partition=0) for value in (*events, b"{")]
         offset = sent[-1].get(60).offset
         self._unreadable.add(f"{INBOX}@0@{offset}")
         self._rounds += 1
         self._end = offset + 1
 
     async def forward(self):
-        async with start_router(self._cluster) as router:
+        async with start_router(self.cluster) as router:
             while router.position < self._end:
                 await router.step()
 
-    async def check(self, folder):
+    def open_sequencers(self, folder):
         """Without an idempotency window, only the inbox positions can show the sequencers a duplicate."""
-        async with Sequencers(self._cluster, folder, replace(RULES, window_time=0)) as sequencers:
+        return Sequencers(self.cluster, folder, replace(RULES, window_time=0))
+
+    async def decide(self, folder):
+        """Let the sequencers catch up, and return how many events have been forwarded, duplicates included."""
+        async with self.open_sequencers(folder) as sequencers:
+            await sequencers.drain()
+            return sum(b'"content"' in command.value for command in await sequencers.commands())
+
+    async def check(self, folder):
+        async with self.open_sequencers(folder) as sequencers:
             await sequencers.drain()
             facts = [json.loads(fact.value)["body"] for fact in await sequencers.facts() if "ce_type" in fact.headers]
             assert self._unreadable <= await sequencers.log.find_dead_letters(0)
         for user in USERS:
             assert [int(fact["content"]) for fact in facts if fact["invoker"] == user] == list(range(self._rounds))
-        assert (await forwarded_offsets(self._cluster))[0] == self._end
+        assert (await forwarded_offsets(self.cluster))[0] == self._end
 
 
 @pytest.fixture
@@ -81,6 +88,36 @@ def test_guarantee_2_a_router_that_is_killed_at_any_step_loses_and_doubles_nothi
             asyncio.run(inbox.forward())
         asyncio.run(inbox.forward())
     asyncio.run(inbox.check(tmp_path))
+
+
+@pytest.mark.parametrize("lost_number", [0, 1])
+def test_guarantee_2_a_router_sends_only_the_missing_part_of_a_batch_that_was_partly_decided(
+    inbox, tmp_path, lost_number
+):
+    """A decided event may have been erased since, so sending it again would bring its text back into Kafka."""
+    inbox.publish()
+    with fail_delivery(lost_number), pytest.raises(Unavailable):
+        asyncio.run(inbox.forward())
+    assert asyncio.run(inbox.decide(tmp_path)) == 1
+
+    asyncio.run(inbox.forward())
+    assert asyncio.run(inbox.decide(tmp_path)) == 2
+    asyncio.run(inbox.check(tmp_path))
+
+
+@pytest.mark.parametrize("step", ["admit_event", "encode"])
+def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_router(inbox, step):
+    fail = Mock(side_effect=RecursionError)
+
+    async def run():
+        async with start_router(inbox.cluster, encode=fail) as router:
+            while router.position < 3:
+                await router.step()
+            return router.refused
+
+    inbox.publish()
+    with patch("mnemolog.workers.inbox.router.admit_event", fail) if step == "admit_event" else nullcontext():
+        assert asyncio.run(run()) == 3
 
 
 def is_forwarding(_client, *arguments):

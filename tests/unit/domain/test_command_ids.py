@@ -15,3 +15,9 @@ pytestmark = pytest.mark.unit
 def test_a_command_id_is_a_standard_uuid5(parts):
     namespace = uuid.uuid5(uuid.NAMESPACE_URL, "mnemolog/command")
     assert command_id(*parts) == str(uuid.uuid5(namespace, length_prefixed(parts).hex()))
+
+
+def test_guarantee_8_a_key_gives_each_tenant_and_each_caller_its_own_command_id():
+    """Otherwise a caller could detect another's key by the conflict, or get the other's response."""
+    senders = [("acme", "client/a"), ("bolt", "client/a"), ("acme", "client/b"), ("acmeclient", "/a")]
+    assert len({command_id(tenant, caller, "key") for tenant, caller in senders}) == len(senders)

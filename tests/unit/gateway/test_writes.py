@@ -19,7 +19,7 @@ MEMORY = {"agentID": "planner", "invokerID": "ada", "content": "c"}
 SLOT = slot_of("acme", "planner", "ada")
 
 
-def test_a_write_returns_its_command_id_and_position_in_headers() -> None:
+def test_guarantee_5_a_write_returns_its_command_id_and_position_in_headers() -> None:
     """The headers are on acceptances and on refusals, and the command is what was sent."""
     server = Server()
     accepted = server.sap("POST", "/v1/memories", json=MEMORY)
@@ -45,7 +45,7 @@ def test_commands_are_random_unless_the_caller_names_them() -> None:
     assert {len(envelope.secret) for envelope in server.world.envelopes} == {32}
 
 
-def test_a_blank_key_is_refused() -> None:
+def test_guarantee_10_a_blank_key_is_refused() -> None:
     """It would make all writes one."""
     assert Server().sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": " "}).status_code == 400
     assert Server().api("POST", "memory/new/", headers={"idempotency-key": ""}).status_code == 422
@@ -82,7 +82,7 @@ def test_a_late_outcome_names_the_command_and_what_to_do() -> None:
     assert sap.headers["mnemolog-command"] == world.envelopes[0].id
 
 
-def test_unavailable_views_give_an_error_that_says_to_retry() -> None:
+def test_guarantee_5_unavailable_views_give_an_error_that_says_to_retry() -> None:
     """503 on `/v1`, 500 on `/api/v2`: never a short answer."""
     server = Server(no_auth=True)
     server.world.away = True
@@ -96,7 +96,7 @@ def test_unavailable_views_give_an_error_that_says_to_retry() -> None:
 # ---- positions -------------------------------------------------------------------------------------------------------
 
 
-def test_a_read_waits_until_the_views_reach_its_position() -> None:
+def test_guarantee_5_a_read_waits_until_the_views_reach_its_position() -> None:
     """The position is asked for until it is reached, then the read is answered."""
     server = Server(World(reached_after=3))
     headers = {"mnemolog-position": "17/0:42"}
@@ -104,7 +104,7 @@ def test_a_read_waits_until_the_views_reach_its_position() -> None:
     assert server.world.looks == [(Position(0, 42), 17)] * 4
 
 
-def test_a_read_may_wait_for_several_writes() -> None:
+def test_guarantee_5_a_read_may_wait_for_several_writes() -> None:
     """Positions of several slots are all waited for, also by a search."""
     server = Server()
     headers = {"mnemolog-position": "17/0:42, 3/1:7"}
@@ -113,7 +113,7 @@ def test_a_read_may_wait_for_several_writes() -> None:
     assert server.world.looks == [(Position(0, 42), 17), (Position(1, 7), 3)]
 
 
-def test_a_position_not_reached_in_time_is_a_server_error() -> None:
+def test_guarantee_5_a_position_not_reached_in_time_is_a_server_error() -> None:
     """503 on `/v1`, 500 on `/api/v2`, within the wait."""
     server = Server(World(reached_after=10**9))
     headers = {"mnemolog-position": "17/0:42"}
@@ -124,7 +124,7 @@ def test_a_position_not_reached_in_time_is_a_server_error() -> None:
 @pytest.mark.parametrize(
     "text", ["x", "1", "1/2", "1/2:3:4", "-1/0:0", "4096/0:1", "1/0:" + "9" * 30, "1/0:1,", "1/0:1," * 20]
 )
-def test_a_malformed_position_is_rejected(text: str) -> None:
+def test_guarantee_10_a_malformed_position_is_rejected(text: str) -> None:
     """A token that cannot be read is not taken for one that is reached."""
     server = Server()
     headers = {"mnemolog-position": text}

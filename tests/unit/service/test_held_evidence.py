@@ -32,7 +32,7 @@ def memory(tmp_path, operate):
         yield memory
 
 
-def test_no_erasure_takes_the_evidence_before_the_hold_ends(memory, operate, capsys):
+def test_guarantee_7_no_erasure_takes_the_evidence_before_the_hold_ends(memory, operate, capsys):
     rule, other_rule = memory.list(user=SHARED)
     memory.delete(other_rule.id)
     memory.retire(rule.id)
@@ -52,7 +52,7 @@ def test_no_erasure_takes_the_evidence_before_the_hold_ends(memory, operate, cap
     memory.delete(rule.id)
 
 
-def test_a_sweep_and_its_preview_spare_only_the_evidence(memory, operate):
+def test_guarantee_7_a_sweep_and_its_preview_spare_only_the_evidence(memory, operate):
     rule, _ = memory.list(user=SHARED)
     preview = memory.preview_retention(memory_days=0)
     assert (preview.memories, preview.held) == (1, 1)
@@ -66,7 +66,9 @@ def test_a_sweep_and_its_preview_spare_only_the_evidence(memory, operate):
     assert not memory.list(user=SHARED)
 
 
-def test_a_deletion_that_is_published_to_the_log_takes_no_shared_memory_during_a_hold(memory, operate, tmp_path):
+def test_guarantee_7_a_deletion_that_is_published_to_the_log_takes_no_shared_memory_during_a_hold(
+    memory, operate, tmp_path
+):
     rule, _ = memory.list(user=SHARED)
     note = memory.add("Ann likes tea.", user="ann")
 
@@ -81,7 +83,7 @@ def test_a_deletion_that_is_published_to_the_log_takes_no_shared_memory_during_a
         assert memory.count(user=SHARED) == 1
 
 
-def test_a_server_lets_a_published_deletion_take_all_but_the_evidence(memory, tmp_path):
+def test_guarantee_7_a_server_lets_a_published_deletion_take_all_but_the_evidence(memory, tmp_path):
     rule, other_rule = memory.list(user=SHARED)
     memory.close()
 

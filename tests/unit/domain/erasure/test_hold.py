@@ -33,7 +33,7 @@ pytestmark = pytest.mark.unit
 OWNER = slot_of("acme", "bot", "ann")
 
 
-def test_a_hold_keeps_what_an_agent_has_of_a_person() -> None:
+def test_guarantee_7_a_hold_keeps_what_an_agent_has_of_a_person() -> None:
     """Whoever deletes it, and however, is refused and told why; others' and changes are not touched by it."""
     line = Pipeline()
     memory, message = line.say(add_memory("likes tea")), line.say(add_message())
@@ -50,7 +50,7 @@ def test_a_hold_keeps_what_an_agent_has_of_a_person() -> None:
     line.say(close_person(held), delete_memory(memory), erase_owner())
 
 
-def test_a_hold_keeps_spaces_and_sessions_also_in_those_of_others() -> None:
+def test_guarantee_7_a_hold_keeps_spaces_and_sessions_also_in_those_of_others() -> None:
     """Her space with all in it; of a support's space her session, and so the space."""
     line = Pipeline()
     own, support = line.say(create_space("ann")), line.say(create_space("support"))
@@ -68,7 +68,7 @@ def test_a_hold_keeps_spaces_and_sessions_also_in_those_of_others() -> None:
     line.say(*(close_person(one) for one in held), erase("space", own), erase("space", support))
 
 
-def test_a_person_who_is_held_is_not_erased() -> None:
+def test_guarantee_7_a_person_who_is_held_is_not_erased() -> None:
     """Twice held is held until both have ended; a hold that has ended cannot end again."""
     line = Pipeline()
     first, second = (line.say(hold_person(slot=slot_of("acme"), reason="a lawsuit")) for _ in range(2))
@@ -87,7 +87,7 @@ def test_guarantee_7_no_name_is_left_of_a_hold_or_an_erasure() -> None:
     assert "zz-" not in str([record.value for record in line.facts()])
 
 
-def test_a_hold_does_not_keep_the_data_of_a_namesake_in_another_tenant() -> None:
+def test_guarantee_8_a_hold_does_not_keep_the_data_of_a_namesake_in_another_tenant() -> None:
     """Tenants share slots. A hold of their own tenant still keeps it, behind the other one."""
     line = Pipeline()
     space = line.say(create_space("support"), tenant="bolt")
