@@ -16,6 +16,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.folder import views
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
+from mnemolog.workers.log.sqlite_scrub import needs_rewrite
 from tests.support.crashes.calls import each_crash
 from tests.support.crashes.disk import read_files, record_flushes, record_kills, write_files
 from tests.support.doubles.log import MemoryLog
@@ -107,6 +108,8 @@ def test_guarantee_7_a_restore_that_is_killed_at_any_step_never_shows_erased_dat
     with record_kills(target) as states:
         restore(target / "restored")
     assert not find_files(target, b"asthma")
+    with closing(FolderFiles(target / "restored").connection()) as database:
+        assert not needs_rewrite(database)  # In a larger file, split pages would keep copies of erased rows.
     with Memory(target / "restored") as memory:
         assert [entry.text for entry in memory.list(user="bob")] == ["Bob likes tea."]
 

@@ -1,5 +1,6 @@
 """A running data folder acknowledges a write only when it is readable, and recovers from a disk error at any step."""
 
+import asyncio
 import sqlite3
 import threading
 from contextlib import suppress
@@ -9,10 +10,16 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.client import Unavailable
+from mnemolog.domain.codec import encode_command, encode_outcome
+from mnemolog.domain.values.outcomes import Accepted, Outcome
+from mnemolog.domain.values.records import Position
 from mnemolog.folder import log_loop
+from mnemolog.folder.pending_commands import PendingCallers, PendingCommand
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import SqliteLog
+from tests.support import sample_commands
 from tests.support.crashes.calls import each_crash
+from tests.support.system.sequencers import envelope
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
@@ -52,3 +59,15 @@ def test_guarantee_5_a_write_does_not_return_before_the_views_have_it(data):
             has_returned.set()
             until(lambda: was_early)
     assert not was_early[0]
+
+
+def test_guarantee_3_two_waiting_commands_with_one_id_get_their_outcomes_in_order():
+    async def run():
+        loop, callers = asyncio.get_running_loop(), PendingCallers()
+        record = encode_command(envelope(sample_commands.add_memory(), identifier="key"))
+        commands = [PendingCommand(record, loop, None, loop.create_future()) for _ in range(2)]
+        callers.add(commands)
+        callers.answer(encode_outcome(Outcome("key", Accepted(()), Position(0, end))) for end in (1, 2))
+        return [(await command.outcome).position.offset for command in commands]
+
+    assert asyncio.run(run()) == [1, 2]
