@@ -12,11 +12,14 @@ from mnemolog.audit.transfer.copying import PartitionedLog, import_facts, move
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import ignore_progress
+from mnemolog.domain.ports.usage import UsageRecord, UsageScope
 from mnemolog.domain.values.times import to_text
 from mnemolog.folder import views
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite_scrub import needs_rewrite
+from tests.support import sample_commands
+from tests.support.command_line import bring, cut_short
 from tests.support.crashes.calls import each_crash
 from tests.support.crashes.disk import read_files, record_flushes, record_kills, write_files
 from tests.support.doubles.log import MemoryLog
@@ -47,6 +50,12 @@ def target(tmp_path):
 
 def select_files(files, name):
     return {path: content for path, content in files.items() if path.parts[0] == name}
+
+
+def may_have_copies(folder):
+    """Return whether rows were erased since the last rewrite. In a large file, split pages keep copies of them."""
+    with closing(FolderFiles(folder).connection()) as database:
+        return needs_rewrite(database)
 
 
 def check_flushed(flushes, result):
@@ -108,8 +117,7 @@ def test_guarantee_7_a_restore_that_is_killed_at_any_step_never_shows_erased_dat
     with record_kills(target) as states:
         restore(target / "restored")
     assert not find_files(target, b"asthma")
-    with closing(FolderFiles(target / "restored").connection()) as database:
-        assert not needs_rewrite(database)  # In a larger file, split pages would keep copies of erased rows.
+    assert not may_have_copies(target / "restored")
     with Memory(target / "restored") as memory:
         assert [entry.text for entry in memory.list(user="bob")] == ["Bob likes tea."]
 
@@ -119,6 +127,28 @@ def test_guarantee_7_a_restore_that_is_killed_at_any_step_never_shows_erased_dat
         return target
 
     check_all_or_nothing(states, "restored", repeat)
+
+
+def test_guarantee_7_a_backup_of_a_killed_server_is_restored_without_what_it_was_erasing(run, data, tmp_path, target):
+    """The server has erased a conversation without rewriting its file, and has only recorded a person's erasure."""
+    bring(data, sample_commands.add_memory("zebrafinch", invoker="cy"))
+    bring(data, sample_commands.add_message())
+    bring(data, sample_commands.delete_conversation())
+    bring(data, sample_commands.erase_person("cy"))
+    cut_short(data)
+    usage = FolderFiles(data).usage()
+    search = UsageRecord("key", "acme", "client/a", "search", UsageScope("bot", "di"), NOON, NOON, 1, 1, ("goldcrest",))
+    asyncio.run(usage.write([search]))
+    asyncio.run(usage.close())
+    assert may_have_copies(data)
+
+    backup, erasures = tmp_path / "backup", str(tmp_path / "erasures")
+    assert run("backup", str(backup)).code == 0
+    assert not may_have_copies(write_files(tmp_path / "copy", read_files(backup)))
+
+    assert run("erasures", "list", erasures).code == 0
+    assert run("restore", str(backup), "--erasures", erasures, where=target / "restored").code == 0
+    assert not find_files(target, b"zebrafinch", b"goldcrest")  # No list says which searches were erased since.
 
 
 def test_guarantee_9_a_restored_folder_is_on_disk(restore, target):

@@ -1,6 +1,7 @@
 """A running data folder acknowledges a write only when it is readable, and recovers from a disk error at any step."""
 
 import asyncio
+import math
 import sqlite3
 import threading
 from contextlib import suppress
@@ -13,12 +14,13 @@ from mnemolog.client import Unavailable
 from mnemolog.domain.codec import encode_command, encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import Position
-from mnemolog.folder import log_loop
+from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.pending_commands import PendingCallers, PendingCommand
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import SqliteLog
 from tests.support import sample_commands
 from tests.support.crashes.calls import each_crash
+from tests.support.files import find_files
 from tests.support.system.sequencers import envelope
 from tests.support.waiting import until
 
@@ -71,3 +73,13 @@ def test_guarantee_3_two_waiting_commands_with_one_id_get_their_outcomes_in_orde
         return [(await command.outcome).position.offset for command in commands]
 
     assert asyncio.run(run()) == [1, 2]
+
+
+def test_guarantee_7_a_running_folder_empties_its_write_ahead_log_after_each_erasure(data, monkeypatch):
+    monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", math.inf)  # Tidying would empty it too, but a minute later.
+    with Memory(data, model="hashing") as memory:
+        for _ in range(2):  # The log is also emptied once after the start.
+            entry = memory.add("zebrafinch", user="ann")
+            assert find_files(data, b"zebrafinch")
+            memory.delete(entry.id)
+            until(lambda: not find_files(data, b"zebrafinch"), 0.2)

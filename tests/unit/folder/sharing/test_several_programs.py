@@ -193,7 +193,7 @@ def test_the_console_runs_without_a_server_and_makes_way_for_one(folder, start):
 
 
 @posix
-def test_a_removed_folder_takes_no_writes_and_can_be_started_afresh(folder):
+def test_guarantee_9_a_removed_folder_takes_no_writes_and_can_be_started_afresh(folder):
     with Memory(folder) as old:
         old.add("old", user="ann")
         old.search("old", user="ann")
