@@ -230,3 +230,31 @@ def test_a_fact_that_disappears_without_an_erasure_fails_the_answer(read, monkey
     clinic = Clinic()
     with pytest.raises(Unavailable, match="disappeared"):
         clinic.read_around(read, "w-first", lambda: [clinic.log.lose(partition, 0) for partition in range(2)])
+
+
+def test_an_export_of_many_sessions_lets_other_requests_run(monkeypatch):
+    """Like SQLite, the store in this test never yields by itself."""
+    line = Pipeline()
+    line.say(*(commands.add_event(f"run-{number}", "ann") for number in range(60)))
+    line.project()
+    reads_per_turn = [0]
+
+    def count_calls(read):
+        def counted(*arguments, **options):
+            reads_per_turn[-1] += 1
+            return read(*arguments, **options)
+
+        return counted
+
+    for name in ("page", "rows", "offsets"):
+        monkeypatch.setattr(line.store, name, count_calls(getattr(line.store, name)))
+
+    async def export_beside_another_task():
+        export = asyncio.ensure_future(read_whole(serve(line.log, line.store, 1), *READS["export"]))
+        while not export.done():
+            reads_per_turn.append(0)
+            await asyncio.sleep(0)
+        return json.loads(export.result())
+
+    assert len(asyncio.run(export_beside_another_task())["sessions"]) == 60
+    assert max(reads_per_turn) < 20 < sum(reads_per_turn)
