@@ -80,7 +80,8 @@ def speaks_native(path: str) -> bool:
 def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
-    if problem.reason is Reason.TOO_LARGE and path.startswith("/audit/"):  # Its status is that of any invalid request.
+    # These two reasons have the same status as any invalid request, so clients could not recognise them otherwise.
+    if problem.reason in {Reason.TOO_LARGE, Failure.START_AGAIN} and path.startswith("/audit/"):
         extra = {"reason": problem.reason.value}
     if isinstance(problem, Problem):
         headers = {**headers, **problem.headers}

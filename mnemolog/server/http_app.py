@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from starlette.types import ASGIApp
 
+from mnemolog.audit.log_reader import Facts
 from mnemolog.domain.ports.audit import Receipts
 from mnemolog.domain.ports.queries import Commands
 from mnemolog.gateway.app import create_app
@@ -39,8 +40,9 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     metrics: RenderMetrics,
     chat_metrics: ChatMetrics,
     integrity: ReadIntegrity | None = None,
+    feed_log: Facts | None = None,
 ) -> ASGIApp:
-    """Return the app with all routes."""
+    """Return the app with all routes. `feed_log` is an open log that all requests for the change feed share."""
     settings = backend.settings
     store = backend.store
     partitions = backend.deployment.partitions
@@ -49,7 +51,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
         http = replace(http, no_auth_tenant=choose_tenant(FolderFiles(settings.data)))
     server = ServerPorts(
         commands=commands,
-        changes=LogChanges(backend.deployment.log, store, partitions),
+        changes=LogChanges(backend.deployment.log, store, partitions, feed_log),
         erasures=ErasureRecords(store, partitions, services.ports.people, receipts),
         integrity=integrity,
         grant_key=signatory.grant if signatory.grants else None,

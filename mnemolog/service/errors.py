@@ -28,6 +28,7 @@ class Failure(StrEnum):
     BROKEN = "broken"  # an internal error
     MEDIA_TYPE = "media-type"
     TOO_MANY = "too-many"
+    START_AGAIN = "start-again"  # A cursor of the change feed comes from a history that the log no longer has.
 
 
 STATUS: Mapping[Reason | Failure, int] = {
@@ -53,6 +54,7 @@ STATUS: Mapping[Reason | Failure, int] = {
     Failure.BROKEN: 500,
     Failure.MEDIA_TYPE: 415,
     Failure.TOO_MANY: 429,
+    Failure.START_AGAIN: 400,
 }
 """The HTTP status of each reason. Clients choose their exception class by this status."""
 

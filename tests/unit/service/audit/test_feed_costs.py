@@ -17,7 +17,7 @@ from mnemolog.service.audit import change_feed, event_types, newest_first
 from tests.support.audit.feeds import ACME, open_feed, read_backwards, read_forwards
 from tests.support.doubles.log import MemoryLog
 from tests.support.pipeline import Pipeline
-from tests.support.sample_commands import add_event, delete_event, expire, update_events
+from tests.support.sample_commands import add_event, delete_event, erase, expire, update_events
 
 pytestmark = pytest.mark.unit
 of_type = partial(ChangeFilter, "acme", frozenset(), "", None, ACME.period)
@@ -130,8 +130,8 @@ def test_one_streams_changes_cost_only_that_stream():
     own = ACME._replace(stream=session.id)
     expected = ["session-created", "event-appended", "event-appended"]
 
-    assert session.count_reads(lambda feed: feed.poll(own, "start", 100)) == (expected, 3)
-    assert session.count_reads(lambda feed: feed.page(own, None, 100)) == (expected[::-1], 3)
+    assert session.count_reads(lambda feed: feed.poll(own, "start", 100)) == (expected, 3 + 1)  # one for the mark
+    assert session.count_reads(lambda feed: feed.page(own, None, 100)) == (expected[::-1], 3 + 1)
     assert session.count_reads(lambda feed: feed.page(own._replace(tenant="other"), None, 100)) == ([], 0)
 
 
@@ -187,3 +187,17 @@ def test_the_newest_page_buffers_few_large_records(monkeypatch):
     assert offsets == sorted(set(offsets), reverse=True)
     assert len(offsets) == len(read_backwards(feed))
     assert max(batches) <= 10_000
+
+
+def test_an_idle_poll_reads_one_record_even_after_an_erasure():
+    session = Session(50)
+    session.pipeline.say(erase("session", session.id))
+    cursor = asyncio.run(open_feed(session.pipeline).poll(ACME, "start", 1_000)).after
+    session.pipeline.say(add_event(count=50), tenant="other")
+
+    for change_filter in (ACME, ACME._replace(stream=session.space)):
+        assert session.count_reads(lambda feed, wanted=change_filter: feed.poll(wanted, cursor, 100)) == ([], 1)
+
+    feed = open_feed(session.pipeline)
+    asyncio.run(feed.poll(ACME, cursor, 100))
+    assert session.count_reads(lambda _: feed.poll(ACME, cursor, 100)) == ([], 0)  # The views have not changed.

@@ -9,6 +9,7 @@ export class ApiError extends Error {
     this.status = status;
     this.ways = more.ways ?? [];
     this.issuer = more.issuer;
+    this.reason = more.reason;
   }
 }
 

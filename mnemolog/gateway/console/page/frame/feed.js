@@ -5,6 +5,14 @@ import { hooks } from "./frame.js";
 
 const PAUSE = 1000;
 
+/** The feed has an entry for each erased item. Screens only reload after an erasure, so one entry per fact is enough. */
+function mergeErasures(entries) {
+  return entries.filter((entry, index) => {
+    const next = entries[index + 1];
+    return next?.stream !== entry.stream || next.version !== entry.version;
+  });
+}
+
 /** Follow the log from a place until the screen is closed. `onLost` gets the time since when the connection is lost, or null. */
 export function followLog(after, query, onEntries, onLost = () => {}) {
   let at = after,
@@ -39,7 +47,7 @@ export function followLog(after, query, onEntries, onLost = () => {}) {
           if (line.startsWith("id: ")) at = line.slice(4);
         }
       }
-      if (entries.length && !stopped) onEntries(entries);
+      if (entries.length && !stopped) onEntries(mergeErasures(entries));
     }
   }
   async function run() {
@@ -54,7 +62,8 @@ export function followLog(after, query, onEntries, onLost = () => {}) {
         await connect();
       } catch (error) {
         if (stopped) return;
-        if (error instanceof ApiError && error.status === 401) {
+        // After a restore, the screen may show data that no longer exists, so it is loaded again.
+        if (error instanceof ApiError && (error.status === 401 || error.reason === "start-again")) {
           hooks.show();
           return;
         }

@@ -1,0 +1,70 @@
+"""The schema of a change feed entry. The docstrings and descriptions are published in the OpenAPI document."""
+
+from typing import Annotated, Any, NotRequired
+
+from pydantic import ConfigDict, Field, with_config
+from typing_extensions import TypedDict  # Before Python 3.12, pydantic rejects the TypedDict in `typing`.
+
+from mnemolog.domain.values.schema import Json
+
+_OPEN = ConfigDict(extra="allow")
+
+
+@with_config(_OPEN)
+class FeedFields(TypedDict, total=False):
+    """The values that a change sets. Each replaces the previous value entirely, and the others stay as they are."""
+
+    type: Annotated[str, Field(description="an event's type")]
+    body: Annotated[Json, Field(description="an event's body")]
+    emitter: Annotated[Json, Field(description="who wrote an event; if its `type` is `agent`, its `id` is the agent")]
+    user: Annotated[str | None, Field(description="the user of a named session's event, or of a space")]
+    session: Annotated[str | None, Field(description="the name of an event's session, if it was added by name")]
+    created: Annotated[str | None, Field(description="the original time, if it differs from the entry's `time`")]
+    space: Annotated[str, Field(description="the id of the space that contains a session")]
+    content: Annotated[str, Field(description="the text of a memory or message")]
+    metadata: Annotated[Json | None, Field(description="the metadata of a memory, message or session")]
+
+
+class FeedDifference(TypedDict):
+    """A changed field, for display. `before` is present only if the server had the earlier value at hand."""
+
+    field: str
+    before: NotRequired[Any]
+    after: NotRequired[Any]
+
+
+class FeedCall(TypedDict):
+    """A tool call in a message."""
+
+    id: str
+    name: str
+    arguments: Annotated[str, Field(description="JSON text")]
+
+
+@with_config(_OPEN)
+class FeedEntry(TypedDict):
+    """A change to the item that `stream` and `subject` identify together."""
+
+    stream: Annotated[str, Field(description="`TENANT/KIND/ID`; for an event, the last part is its `session_id`")]
+    version: Annotated[int, Field(description="the fact's number in its stream, from 0")]
+    slot: Annotated[int, Field(description="the shard that contains the stream")]
+    ordinal: Annotated[int, Field(description="the fact's number in its slot")]
+    subject: Annotated[str, Field(description="`event/SEQUENCE`, `message/ID`, or the id of the stream's own item")]
+    what: Annotated[
+        str,
+        Field(
+            description="the kind of change, such as `event-appended`; `erased` means that the item must be deleted,"
+            " and `erased-fact` stands for an earlier change whose content is gone"
+        ),
+    ]
+    position: Annotated[str, Field(description="the position of the command, as `epoch:offset`")]
+    time: Annotated[str, Field(description="when the change was stored, in ISO 8601 with microseconds")]
+    actor: Annotated[str | None, Field(description="who made the change, such as `token/ID`")]
+    command: Annotated[str, Field(description="the id of the command that made the change")]
+    changes: Annotated[list[FeedDifference], Field(description="depends on when you poll; update copies from `fields`")]
+    took: NotRequired[Annotated[int, Field(description="for an erasure, the number of erased facts")]]
+    fields: NotRequired[FeedFields]
+    expired: NotRequired[Annotated[dict[str, int], Field(description="for an expiry, the erased facts by subject")]]
+    agentID: Annotated[str | None, Field(description="the agent of a memory or message")]
+    invokerID: Annotated[str | None, Field(description="the user whose data has changed; null for deletions")]
+    calls: NotRequired[list[FeedCall]]
