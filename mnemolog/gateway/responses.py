@@ -81,7 +81,8 @@ def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
     # These two reasons have the same status as any invalid request, so clients could not recognise them otherwise.
-    if problem.reason in {Reason.TOO_LARGE, Failure.START_AGAIN} and path.startswith("/audit/"):
+    is_audit = path.removeprefix("/console/api").startswith("/audit/")
+    if is_audit and problem.reason in {Reason.TOO_LARGE, Failure.START_AGAIN}:
         extra = {"reason": problem.reason.value}
     if isinstance(problem, Problem):
         headers = {**headers, **problem.headers}

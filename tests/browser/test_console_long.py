@@ -10,9 +10,11 @@ from urllib.parse import quote
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.audit import verifier
+from mnemolog.cli.main import main
 from tests.support.browser.chromium import Chromium, Tab
-from tests.support.browser.house import House, wrote
+from tests.support.browser.house import TENANT, House, wrote
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -245,3 +247,25 @@ def test_each_screen_fits_a_phone(browser: Chromium, house: House, scheme: str) 
     assert opened.troubles() == []
     for one in made:
         wrote(agent, "DELETE", f"/memories/{one}")
+
+
+def test_an_open_log_drops_lost_changes_after_a_restore(browser: Chromium, small: House, tmp_path: Path) -> None:
+    """The restored log has grown past the tab's cursor by the time the tab reconnects."""
+    agent, data = small.agent("support-bot"), small.server.data
+    wrote(agent, "POST", "/memories", user="ann", text="Ann rows.")
+    assert main(["backup", str(tmp_path / "backup.tar"), "--data", str(data)]) == 0
+    looking = tab(browser, small, "log", "Ann rows.")
+    wrote(agent, "POST", "/memories", user="ann", text="Ann sails.")
+    looking.see("Ann sails.")
+
+    small.killed()
+    key = (data / "token.key").read_bytes()
+    data.rename(tmp_path / "lost")
+    assert main(["restore", str(tmp_path / "backup.tar"), "--force", "--data", str(data)]) == 0
+    with Memory(data, model="hashing", tenant=TENANT) as memory:
+        for text in ("Ann swims.", "Ann dives.", "Ann climbs."):
+            memory.add(text, user="ann")
+    (data / "token.key").write_bytes(key)  # Otherwise, the tab would be signed out instead.
+    small.again()
+    looking.see("Ann swims.", 60)
+    assert "Ann sails." not in looking.text()
