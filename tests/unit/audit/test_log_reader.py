@@ -38,7 +38,7 @@ class Busy(MemoryLog):
 @pytest.mark.parametrize(
     ("start", "below", "wanted"), [(0, None, 8), (5, None, 8), (0, 4, 4), (0, 99, 8), (8, None, 8)]
 )
-def test_reading_stops_at_the_end_offset_from_its_start(start: int, below: int | None, wanted: int) -> None:
+def test_reading_stops_at_the_initial_end_offset(start: int, below: int | None, wanted: int) -> None:
     """However much comes meanwhile: on a busy log, a reader who waits for a pause would never be done."""
 
     async def read() -> list[int]:

@@ -53,7 +53,7 @@ def respelt(database: sqlite3.Connection, respell: Respell) -> str:
     ],
     ids=["a float", "a truth", "a text", "said twice"],
 )
-def test_an_equal_looking_value_of_another_json_type_is_a_difference(
+def test_equal_values_of_different_json_types_are_reported(
     path: Path, database: sqlite3.Connection, respell: Respell
 ) -> None:
     """JSON tells 0 from 0.0, false and "0", though Python takes some of them for equal; the last of two counts."""
@@ -71,7 +71,7 @@ def test_an_equal_looking_value_of_another_json_type_is_a_difference(
     ],
     ids=["another order", "spaces", "bytes"],
 )
-def test_equal_json_in_another_serialization_is_no_difference(
+def test_equal_json_that_is_serialized_differently_is_not_reported(
     path: Path, database: sqlite3.Connection, respell: Respell
 ) -> None:
     """What is not the very text is read, and its members are compared."""

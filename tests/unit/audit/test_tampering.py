@@ -78,7 +78,7 @@ def test_every_change_of_the_log_is_found(scene: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(1_800)
-def test_every_sealed_change_is_found_without_the_commands(scene: Path, tmp_path: Path) -> None:
+def test_changes_to_chained_data_are_found_even_after_the_commands_expire(scene: Path, tmp_path: Path) -> None:
     """By chains, ordinals and signed heads alone, when the command log has expired.
 
     Only the header `source` is then nobody's claim: no link covers it.

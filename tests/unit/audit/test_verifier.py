@@ -169,7 +169,7 @@ def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> Non
                 verifier.check_receipt(first, KEY.public, [])
 
 
-def test_a_receipt_holds_when_its_slot_has_grown(proofs: Proofs) -> None:
+def test_a_receipt_stays_valid_when_its_slot_grows(proofs: Proofs) -> None:
     """A later head may speak of more; one from before the receipt may not: that would hide a tail that was cut off.
 
     Nor may all be later: whoever has stolen the key could date a receipt back behind every head.
@@ -265,7 +265,7 @@ def test_a_changed_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) 
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_changed_part_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
+def test_a_changed_partial_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
     """Also where its first facts are not in it: what is there continues the chain of what is there before it."""
     dice = random.Random(seed)
     shutil.copytree(proofs.export, tmp_path / "part")
@@ -287,7 +287,7 @@ def test_a_changed_part_is_refused(proofs: Proofs, tmp_path: Path, seed: int) ->
     assert write() == 1
 
 
-def test_a_new_key_is_named_by_the_old_one(tmp_path: Path) -> None:
+def test_a_rotated_signing_key_must_be_endorsed_by_the_old_key(tmp_path: Path) -> None:
     """A head by a key that nobody has named is refused; by one that the old key names it is not."""
     first = new_head(KEY, "a", {1: (1, "00" * 32)}, None)
     named = new_head(OTHER, "b", {1: (2, "11" * 32)}, first, old=KEY)

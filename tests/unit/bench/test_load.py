@@ -48,7 +48,7 @@ def test_memory_growth_and_errors_are_reported_as_problems() -> None:
     assert not list_problems(heard(0.05 * MIB).figures(400))
 
 
-def test_the_plot_is_a_picture_with_a_line_for_each_process() -> None:
+def test_the_plot_is_valid_svg_with_a_line_for_each_process() -> None:
     """It is well-formed SVG, and its lines have as many points as there were looks."""
     picture = ET.fromstring(heard(1).picture(400, "a title & more"))  # noqa: S314 -- made above
     lines = [element for element in picture.iter() if element.tag.endswith("polyline")]

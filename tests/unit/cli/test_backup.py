@@ -60,7 +60,7 @@ def story(run: Run, data: Path, tmp_path: Path) -> dict[str, list[str]]:
     return {"spaces": spaces, "sessions": within, "memories": memories, "messages": messages}
 
 
-def test_guarantee_7_a_backup_brings_nothing_back(
+def test_guarantee_7_a_restore_does_not_bring_back_erased_hidden_or_revoked_data(
     run: Run, data: Path, tmp_path: Path, story: dict[str, list[str]]
 ) -> None:
     """What was erased since is in no file of the restored folder; what was hidden or revoked is so again."""
@@ -97,7 +97,9 @@ def test_guarantee_7_a_backup_brings_nothing_back(
     assert verified.code == 0, verified
 
 
-def test_a_restored_folder_goes_on(run: Run, data: Path, tmp_path: Path, story: dict[str, list[str]]) -> None:
+def test_a_restored_folder_can_be_written_backed_up_and_restored_again(
+    run: Run, data: Path, tmp_path: Path, story: dict[str, list[str]]
+) -> None:
     """It takes commands, can be backed up as one file and restored; its list knows what the list before did."""
     del story
     listed = tmp_path / "erasures.jsonl"
@@ -117,7 +119,9 @@ def test_a_restored_folder_goes_on(run: Run, data: Path, tmp_path: Path, story: 
     assert run("erasures", "apply", str(later), where=tmp_path / "fourth").out.startswith("0 restored items")
 
 
-def test_guarantee_7_a_list_knows_the_owners_that_a_backup_had_erased(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_7_an_erasure_list_includes_owners_erased_before_the_backup(
+    run: Run, data: Path, tmp_path: Path
+) -> None:
     """It is of the same log: nothing has come back, and nothing of the backup is unknown to it."""
     bring(data, sample_commands.add_memory("one"))
     bring(data, sample_commands.erase_owner())
@@ -171,7 +175,9 @@ def test_guarantee_7_a_restore_without_a_newer_list_is_refused(run: Run, data: P
     assert run("restore", str(backup), "--erasures", str(foreign), "--force", where=new).code == 0
 
 
-def test_guarantee_9_a_backup_is_checked_and_replaces_nothing(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_9_a_damaged_backup_is_refused_and_existing_files_are_never_overwritten(
+    run: Run, data: Path, tmp_path: Path
+) -> None:
     """A changed or incomplete backup is refused; neither a backup nor a restore writes over what is there."""
     bring(data, sample_commands.add_memory("one"))
     decided(run)
@@ -189,7 +195,7 @@ def test_guarantee_9_a_backup_is_checked_and_replaces_nothing(run: Run, data: Pa
     assert [path.name for path in tmp_path.iterdir() if "new" in path.name] == []
 
 
-def test_guarantee_7_nothing_is_left_of_a_backup_or_restore_that_was_cut_short(
+def test_guarantee_7_an_interrupted_backup_or_restore_leaves_no_files(
     run: Run, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By Ctrl-C at once; by a kill with the next one, whatever its name; a backup at work beside it is left alone."""

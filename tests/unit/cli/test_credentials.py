@@ -44,7 +44,7 @@ def test_no_secret_begins_with_a_dash(kind: str, field: str, run: Run, monkeypat
     assert (secret[0], len(secret)) == ("_", 43)
 
 
-def test_guarantee_7_no_name_of_a_person_stands_with_a_token(run: Run, data: Path) -> None:
+def test_guarantee_7_a_users_name_is_not_stored_with_their_token(run: Run, data: Path) -> None:
     """What is kept of credentials is never erased: so the user is in the token, and found by who knows the name."""
     one = made(run("tokens", "create", "--tenant", "acme", "--user", "zz-anna", "--json"))
     run("tokens", "create", "--tenant", "acme", "--user", "bob")

@@ -42,7 +42,7 @@ sys.exit(main(["demo"]))
 
 @pytest.mark.parametrize("when", ["starting", "running"])
 @pytest.mark.parametrize(("told", "code"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
-def test_a_signal_stops_its_server(told: signal.Signals, code: int, when: str) -> None:
+def test_a_signal_stops_the_demos_server_even_during_startup(told: signal.Signals, code: int, when: str) -> None:
     """Also one that comes while the server starts."""
     with subprocess.Popen([sys.executable, "-c", DEMO, when], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None

@@ -79,7 +79,7 @@ def test_the_log_shrinks_and_every_reader_learns_of_each_event(run, data, tmp_pa
 
 @pytest.mark.usefixtures("swept")
 @pytest.mark.parametrize("backup", ["before.tar", "after.tar"])
-def test_a_restore_brings_no_expired_event_back(run, tmp_path, backup):
+def test_a_restore_does_not_bring_back_expired_events(run, tmp_path, backup):
     run("backup", str(tmp_path / "after.tar"))
     erasures, restored = tmp_path / "erasures.jsonl", tmp_path / "restored"
     run("erasures", "list", str(erasures))

@@ -45,7 +45,7 @@ def test_a_conversation_is_shown_and_its_text_stays_text(run):
         assert "--agent" in run("conversations", "order", "--user", "ann", code=1)
 
 
-def test_a_lie_is_found_by_its_first_line_and_its_undo_is_reversed_as_printed(run):
+def test_a_false_message_is_found_by_its_first_line_and_the_printed_command_reverses_its_undo(run):
     with Memory("my memory") as memory:
         talk = memory.conversation("7f3a", user="ann")
         talk.add("user", "My account is 6666.")
@@ -145,7 +145,7 @@ def test_a_search_whose_hits_lack_the_query_suggests_messages(run, capsys):
         assert "--messages" not in capsys.readouterr().err  # Bob has none.
 
 
-def test_only_the_command_that_creates_a_folder_says_so(run, capsys, tmp_path):
+def test_only_the_command_that_creates_a_folder_announces_it(run, capsys, tmp_path):
     assert main(["add", "Likes tea."]) == 0
     assert f"created a new data folder in {tmp_path / 'mnemolog-data'}" in capsys.readouterr().err
 
@@ -159,7 +159,7 @@ def test_an_error_names_the_options_and_the_command_that_was_meant(run):
     assert "--conversation NAME" in run("undo", "--user", "ann", code=1)
 
 
-def test_an_undo_prints_the_tool_calls_that_it_cannot_take_back(run):
+def test_an_undo_prints_the_tool_calls_that_it_cannot_reverse(run):
     with Memory("mnemolog-data") as memory:
         memory.conversation("shop", user="ann").begin_turn("Refund it.").finish(call_tool("c1", euros=410))
 

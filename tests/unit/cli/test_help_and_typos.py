@@ -69,7 +69,7 @@ def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str, capsys: py
         ("forget ann", "`mnemolog people erase USER`"),
     ],
 )
-def test_a_similar_name_is_not_suggested_where_another_command_is_meant(typed, meant, capsys):
+def test_a_better_suggestion_takes_precedence_over_a_similar_name(typed, meant, capsys):
     with pytest.raises(SystemExit):
         main(typed.split())
     error = capsys.readouterr().err
@@ -133,7 +133,7 @@ def test_options_are_validated_like_their_positional_forms(
     assert says in capsys.readouterr().err
 
 
-def test_the_home_folder_is_found_in_every_option(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tilde_is_expanded_in_options(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The shell leaves `--data=~/x` as it is."""
     monkeypatch.setenv("HOME", str(tmp_path))
     assert made(run("config", "show", "--json", where=Path("~/x")))["data"] == str(tmp_path / "x")

@@ -20,7 +20,9 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("MNEMOLOG_URL", raising=False)
 
 
-def test_an_export_that_has_grown_adds_what_is_new(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_importing_a_longer_export_adds_only_the_new_messages(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Times are kept, nothing is doubled, and `--dry-run` says it first and leaves not even a folder."""
     file, data = tmp_path / "chat.jsonl", tmp_path / "data"
     said = [{"role": "user", "content": "hi", "created_at": f"2024-05-01T08:00:0{n}Z"} for n in range(3)]
@@ -43,7 +45,7 @@ def test_an_export_that_has_grown_adds_what_is_new(tmp_path: Path, capsys: pytes
     assert {message.created.year for message in messages} == {2024}
 
 
-def test_a_second_import_updates_changed_memories_and_doubles_none(
+def test_a_second_import_updates_changed_memories_without_duplicates(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """One that says something else now is replaced, with its history."""

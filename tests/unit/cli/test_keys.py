@@ -72,7 +72,7 @@ def test_a_new_authority_key_is_printed_and_not_stored(
 
 
 @pytest.mark.usefixtures("signed")
-def test_a_key_is_printed_once_with_a_grant_that_ends(run: Run, data: Path) -> None:
+def test_a_key_is_printed_once_with_an_expiring_grant(run: Run, data: Path) -> None:
     """Its public key is a fact, the key itself is nowhere; it is listed until it is revoked."""
     before = now()
     one = key(run, "acme", "agent/a", "--url", "http://m:1")
@@ -93,7 +93,7 @@ def test_a_key_is_printed_once_with_a_grant_that_ends(run: Run, data: Path) -> N
 
 
 @pytest.mark.usefixtures("signed")
-def test_no_key_is_made_for_a_part_of_the_service(run: Run) -> None:
+def test_no_key_is_created_for_an_internal_actor(run: Run) -> None:
     """The sentence says which actors are taken, and no grant is printed."""
     said = run("keys", "create", "--tenant", "acme", "--actor", "operator/cli")
     assert (said.code, said.out) == (1, "")
@@ -101,7 +101,9 @@ def test_no_key_is_made_for_a_part_of_the_service(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("signed")
-def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Run, data: Path, tmp_path: Path) -> None:
+def test_guarantee_8_a_tenant_that_requires_signatures_accepts_only_signed_commands(
+    run: Run, data: Path, tmp_path: Path
+) -> None:
     """An unsigned record is refused; what the operator, a key, retention and the eraser say is not; all is verified."""
     assert published(run, tmp_path, "one")["accepted"] == 1, "the operator signs by the settings"
     file = tmp_path / "key.json"
@@ -124,7 +126,7 @@ def test_guarantee_8_where_a_tenant_must_sign_only_what_is_signed_counts(run: Ru
     assert_audit_passed(said.out)
 
 
-def test_an_audit_knows_who_had_to_sign_before(
+def test_an_audit_applies_the_former_list_of_signing_tenants(
     run: Run, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     """What was accepted before anybody signed is decided again; what was refused then, by the rules that are named."""
@@ -151,7 +153,7 @@ def test_an_audit_knows_who_had_to_sign_before(
 
 
 @pytest.mark.usefixtures("signed")
-def test_a_key_signs_for_its_own_tenant_alone(run: Run, tmp_path: Path) -> None:
+def test_a_key_can_sign_only_for_its_own_tenant(run: Run, tmp_path: Path) -> None:
     """The command line says so before anything is sent."""
     file = tmp_path / "key.json"
     file.write_text(json.dumps(key(run, "other")))
@@ -196,7 +198,7 @@ def test_a_tenants_key_with_the_operators_id_is_limited_like_any_other() -> None
     assert is_limited_key("acme", proof_of({"grant": grant}, b""), settings.rules())
 
 
-def test_an_authority_whose_grants_do_not_count_is_noticed() -> None:
+def test_an_untrusted_authority_key_is_a_configuration_error() -> None:
     """The key's public half must be among those that count, or every command would be refused."""
     settings = Settings(authorities=OTHER_AUTHORITY.public, authority_key=SEED)
     with pytest.raises(BadConfiguration, match=f"its public key is {AUTHORITY.public}"):

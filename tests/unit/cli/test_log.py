@@ -15,7 +15,7 @@ from tests.support.sample_commands import add_memory, delete_memory, update_memo
 pytestmark = pytest.mark.unit
 
 
-def test_the_log_shows_a_stream_by_the_id_at_its_end(run: Run, data: Path) -> None:
+def test_a_stream_can_be_selected_by_its_id_alone(run: Run, data: Path) -> None:
     """Whole name or id give the same facts, oldest first; an unknown one is 1, an empty log is no failure."""
     begin(data)
     assert run("log", "show") == (0, "", "the log is empty\n")
@@ -68,7 +68,7 @@ def test_following_shows_what_was_written_while_the_first_facts_were_printed(run
     assert [(b"likes tea" in batch, b"likes coffee" in batch) for batch in batches] == [(True, False), (False, True)]
 
 
-def test_the_newest_facts_are_found_behind_long_ones(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_newest_facts_are_found_even_if_they_need_several_reads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where one read does not return all that lies between."""
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", 1)
     ids = [made(run("clients", "create", "--tenant", "acme", "--json"))["id"] for _ in range(3)]
@@ -76,7 +76,7 @@ def test_the_newest_facts_are_found_behind_long_ones(run: Run, monkeypatch: pyte
     assert [identifier in line for identifier, line in zip(ids[1:], lines, strict=True)] == [True, True]
 
 
-def test_what_was_erased_shows_as_erased(run: Run, data: Path) -> None:
+def test_erased_facts_are_shown_as_erased(run: Run, data: Path) -> None:
     """Nothing of the text is left: the stream holds one `erased`, the log a null record a fact."""
     bring(data, add_memory("a secret text"))
     run("clients", "create", "--tenant", "acme")

@@ -130,7 +130,7 @@ def test_help_and_version_exit_with_0(run: Run) -> None:
         assert said.out.startswith("usage: mnemolog")
 
 
-def test_the_settings_are_shown_as_they_hold(run: Run, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_config_show_prints_the_effective_settings(run: Run, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Variables and options are in it already, in both forms."""
     monkeypatch.setenv("MNEMOLOG_PORT", "1234")
     told = made(run("config", "show", "--json"))
@@ -139,7 +139,7 @@ def test_the_settings_are_shown_as_they_hold(run: Run, data: Path, monkeypatch: 
     assert not data.exists()
 
 
-def test_a_command_says_when_a_setting_sends_it_past_its_folder(run, monkeypatch, tmp_path):
+def test_a_command_warns_when_a_setting_makes_it_use_kafka_instead_of_its_folder(run, monkeypatch, tmp_path):
     assert run("tokens", "create").code == 0
     assert "uses Kafka" not in run("config", "show").err
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")

@@ -21,7 +21,7 @@ def shell(tmp_path, capsys, monkeypatch):
     return run
 
 
-def test_what_is_added_is_found_and_printed_as_text(shell, tmp_path):
+def test_added_memories_are_found_and_printed_as_plain_text(shell, tmp_path):
     with Memory(tmp_path / "data") as memory:
         memory.conversation("chat", user="ann").add("user", "My daughter likes tea")
         identifier = shell("add", "Green tea\n\x1b[2J", "--user", "ann", "--metadata", '{"n": 1}').strip()
@@ -43,6 +43,6 @@ def test_a_day_and_its_midnight_begin_at_the_same_local_instant(shell, tmp_path)
     assert found == [True, True, False]
 
 
-def test_reading_a_mistyped_folder_makes_none(shell, tmp_path):
+def test_reading_a_mistyped_folder_does_not_create_it(shell, tmp_path):
     assert "--data" in shell("list", code=1)
     assert not (tmp_path / "data").exists()

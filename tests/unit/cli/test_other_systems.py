@@ -68,7 +68,7 @@ def test_every_folder_with_data_is_private_without_a_umask(monkeypatch):
     assert {folder: Path(folder).stat().st_mode & 0o777 for folder in folders} == dict.fromkeys(folders, 0o700)
 
 
-def test_a_holder_serves_guests_although_the_channel_of_a_killed_one_cannot_be_deleted(monkeypatch):
+def test_a_holder_serves_guests_even_if_a_killed_holders_channel_cannot_be_deleted(monkeypatch):
     """Windows deletes no file that a waiting guest is reading."""
     run_python("import os, mnemolog; memory = mnemolog.Memory('memory'); memory.add('tea', user='ann'); os._exit(0)")
     assert Path("memory/channel/address.json").exists()
@@ -81,7 +81,7 @@ def test_a_holder_serves_guests_although_the_channel_of_a_killed_one_cannot_be_d
 
 
 @needs_limits
-def test_a_program_raises_a_low_limit_of_open_files_and_is_told_when_the_hard_one_is_reached():
+def test_a_program_raises_a_low_open_file_limit_and_reports_reaching_the_hard_limit():
     program = """
         from mnemolog.client import Memory, Unavailable
         memories = []

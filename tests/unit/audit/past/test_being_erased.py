@@ -103,7 +103,7 @@ def test_guarantee_7_what_is_being_erased_is_hidden_from_audits(erased: Any, ran
 
 
 @pytest.mark.parametrize("erased", [owner, memory, session, space])
-def test_guarantee_7_a_part_of_the_log_is_exported_without_what_is_being_erased(erased: Any, tmp_path: Path) -> None:
+def test_guarantee_7_a_filtered_export_omits_data_that_is_being_erased(erased: Any, tmp_path: Path) -> None:
     """While nothing is taken from the log yet; what others have is exported."""
     line = Pipeline()
     line.say(add_memory("likes tea", invoker="bob"))

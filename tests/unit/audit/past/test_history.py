@@ -40,7 +40,7 @@ def compacted(story: Story) -> list[FactRecord]:
     return [record for fact, record in story.log if (fact.stream, fact.version) not in gone]
 
 
-def test_an_update_is_told_as_a_difference() -> None:
+def test_an_update_is_shown_as_a_diff() -> None:
     """The field, what it was, what it is; what stayed the same is not repeated."""
     story = given(add_memory("likes tea", metadata={"a": 1, "b": {"c": 2}}))
     memory = story.id("memory")
@@ -55,7 +55,7 @@ def test_an_update_is_told_as_a_difference() -> None:
     assert (second.time, second.actor, second.position) == (NOON + 2 * TICK, "client/other", "0:1")
 
 
-def test_a_field_that_went_with_its_object_is_told() -> None:
+def test_a_key_dropped_by_replacing_the_metadata_is_shown_as_removed() -> None:
     """Metadata is replaced whole: what it holds no more has gone."""
     story = given(add_memory(metadata={"a": 1, "b": 2}))
     story.when(update_memory(story.id("memory"), metadata={"a": 1}))
@@ -63,7 +63,7 @@ def test_a_field_that_went_with_its_object_is_told() -> None:
     assert entry.changes == (Change("metadata.b", 2, None, new=False, gone=True),)
 
 
-def test_events_of_a_session_have_each_their_own_differences() -> None:
+def test_each_event_of_a_session_is_diffed_against_its_own_history() -> None:
     """An event's update is compared with that event, and its deletion says which one."""
     story = given(create_space(), lambda s: create_session(s.id("space")))
     space, session = story.id("space"), story.id("session")
@@ -89,7 +89,7 @@ def test_an_erased_fact_shows_who_erased_it_and_when() -> None:
     assert "secret" not in text
 
 
-def test_an_erased_event_stands_in_its_place() -> None:
+def test_an_erased_event_keeps_its_place_in_the_history() -> None:
     """Between the entries before and after it, in the order in which all happened."""
     story = given(create_space(), lambda s: create_session(s.id("space")))
     space, session = story.id("space"), story.id("session")
@@ -132,7 +132,7 @@ def test_an_owners_history_has_only_that_owners_streams() -> None:
     assert len(asyncio.run(find_owned_streams(line.log, 1, ("acme", "bot", "ann")))) == 2
 
 
-def test_of_two_long_texts_only_the_difference_is_shown() -> None:
+def test_a_change_to_a_long_text_shows_only_the_part_that_differs() -> None:
     """A line a change, however long the text."""
     long = "word " * 100
     story = given(add_memory(long + "tea" + long))

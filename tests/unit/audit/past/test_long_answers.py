@@ -105,7 +105,7 @@ def stall(client, path):
 
 @pytest.mark.usefixtures("small_reads")
 @pytest.mark.parametrize(("path", "headers"), REQUESTS)
-def test_a_response_is_never_in_memory_as_a_whole(client, path, headers):
+def test_a_response_is_never_fully_loaded_into_memory(client, path, headers):
     def download():
         with client.stream("GET", path, headers=headers) as response:
             assert sum(map(len, response.iter_raw())) > DATA_BYTES
@@ -171,7 +171,7 @@ def test_a_streamed_answer_is_one_document_and_ignores_a_limit(client):
 
 
 @pytest.mark.parametrize(("path", "headers"), REQUESTS)
-def test_a_failure_halfway_never_looks_complete(client, path, headers, monkeypatch, caplog):
+def test_a_response_that_fails_halfway_never_looks_complete(client, path, headers, monkeypatch, caplog):
     owner, name = (PersonExporter, "_read_session") if "export" in path else (rereading.Rereader, "read")
     original = getattr(owner, name)
     calls = []
@@ -197,7 +197,7 @@ def test_a_failure_halfway_never_looks_complete(client, path, headers, monkeypat
     assert "a secret" not in caplog.text
 
 
-def test_a_failure_before_the_first_bytes_has_its_status(client, monkeypatch):
+def test_a_failure_before_the_first_bytes_returns_an_error_status(client, monkeypatch):
     async def fail(*_):
         raise Unavailable
 

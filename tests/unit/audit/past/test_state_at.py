@@ -101,7 +101,7 @@ class _Cut:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_the_state_at_a_position_is_what_the_views_were_then(seed: int) -> None:
+def test_the_state_at_a_position_equals_the_views_at_that_time(seed: int) -> None:
     """For every tenant, at moments all over a random past."""
     asyncio.run(_at_every_moment(seed))
 
@@ -156,7 +156,7 @@ def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
     assert [(lost.subject, lost.sure) for lost in found.lost] == [(f"message/{second}", True)]
 
 
-def test_a_position_is_that_of_one_partition() -> None:
+def test_a_position_is_rejected_if_the_tenant_spans_several_partitions() -> None:
     """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
     with pytest.raises(InvalidQuestion, match="specify a time"):
@@ -179,7 +179,7 @@ def test_an_erased_event_near_the_position_is_marked_as_uncertain() -> None:
     assert [row.kind for row in found.rows] == ["session"]
 
 
-def test_what_a_deleted_space_hides_is_not_shown() -> None:
+def test_the_sessions_of_a_deleted_space_are_not_shown() -> None:
     """Its sessions could not be read any more."""
     line = Pipeline()
     space = line.say(create_space())

@@ -68,7 +68,7 @@ def use_tiny_batches(monkeypatch):
 
 
 @pytest.mark.parametrize(("seed", "is_compacted"), [(1, True), (2, False)])
-def test_the_size_of_the_batches_changes_no_answer(seed, is_compacted, monkeypatch):
+def test_the_batch_size_does_not_change_any_answer(seed, is_compacted, monkeypatch):
     async def compare():
         told, store = await Told(seed, partitions=2).more(150), MemoryStore()
         for partition in range(2):
@@ -199,7 +199,7 @@ def test_guarantee_7_text_that_is_erased_while_an_answer_is_sent_is_left_out(rea
     ("after", "erasure", "word"), [("w-hello", "message", "message"), ("w-opening", "space", "event")]
 )
 @pytest.mark.parametrize("read", ["export", "export as text"])
-def test_an_export_stops_in_the_middle_of_what_is_erased(read, after, erasure, word, monkeypatch):
+def test_an_export_stops_sending_an_item_that_is_erased_midway(read, after, erasure, word, monkeypatch):
     use_tiny_batches(monkeypatch)
     clinic = Clinic()
 

@@ -98,7 +98,7 @@ def read_own_copy(line, user="ann"):
 
 
 @pytest.mark.parametrize(("user", "count"), [("ann", 10), ("bob", 7), ("u1", 9), (SHARED, 1), ("nobody", 0)])
-def test_each_audit_has_the_texts_of_the_users_own_copy(user, count, tmp_path, monkeypatch):
+def test_each_audit_contains_the_same_texts_as_the_users_export(user, count, tmp_path, monkeypatch):
     monkeypatch.setattr("mnemolog.audit.fact_index._PAGE_ROWS", 2)
     shop = Shop()
     without_views = replay(shop, user)
@@ -111,7 +111,7 @@ def test_each_audit_has_the_texts_of_the_users_own_copy(user, count, tmp_path, m
         assert find_words(answer) == expected
 
 
-def test_a_replay_is_the_copy_of_that_time():
+def test_a_replay_equals_the_export_made_at_that_time():
     shop = Shop()
     to_bob = commands.change(0, "w-taken", emitter={"type": "user", "id": "bob"})
     to_ann = commands.change(3, "w-given", emitter={"type": "human", "id": "ann"})
@@ -184,7 +184,7 @@ def test_only_the_scan_finds_a_users_last_event_after_it_got_another_emitter():
     assert not replay_by_views(shop, "cy", before).events
 
 
-def test_guarantee_7_an_erasure_between_the_readings_hides_its_data():
+def test_guarantee_7_an_erasure_between_two_passes_hides_its_data():
     shop = Shop(1)
     user = UserFacts("acme", "ann")
     asyncio.run(user.find_streams(shop.log, [0]))
@@ -195,7 +195,7 @@ def test_guarantee_7_an_erasure_between_the_readings_hides_its_data():
     )
 
 
-def test_the_routes_list_an_erased_memory_as_they_do_with_its_agent():
+def test_the_routes_list_an_erased_memory_with_or_without_its_agent():
     shop = Shop()
     others = shop.say(add_memory(invoker="bob"))
     before = to_text(shop.now + 500)

@@ -13,7 +13,7 @@ from tests.support.sample_commands import add_memory, delete_memory, update_memo
 pytestmark = pytest.mark.unit
 
 
-def test_erased_values_are_counted_until_the_cleaner_has_taken_them() -> None:
+def test_erased_values_are_counted_until_compaction_removes_them() -> None:
     """All facts of an entry; since the first erasure whose values are left; nothing once the log is compacted."""
     line = Pipeline(1)
     assert asyncio.run(find_uncleaned(line.log, 0)) == NotCleaned(0, None)

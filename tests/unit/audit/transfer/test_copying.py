@@ -54,7 +54,7 @@ async def heads(log: MemoryLog, partitions: int) -> dict[int, tuple[int, bytes]]
 
 
 @pytest.mark.parametrize(("seed", "partitions"), [(1, 8), (2, 2), (3, 1), (4, 64), (5, 4)])
-def test_a_moved_log_is_the_same_log(seed: int, partitions: int) -> None:
+def test_moving_a_log_preserves_its_facts_and_heads(seed: int, partitions: int) -> None:
     """There and back: the facts, byte for byte, and the heads; each number of partitions goes on deciding."""
 
     async def story() -> None:
@@ -83,7 +83,7 @@ def test_a_moved_log_is_the_same_log(seed: int, partitions: int) -> None:
 
 
 @pytest.mark.parametrize("nulls", [False, True])
-def test_a_log_that_was_cleaned_is_moved_whole(nulls: bool) -> None:
+def test_a_compacted_log_is_moved_completely(nulls: bool) -> None:
     """Of what is erased nothing is left to move: it is not counted, whether its null records are still there or not."""
 
     async def story() -> None:
@@ -111,7 +111,7 @@ class Failing(MemoryLog):
         return await super().commit(partition, transaction)
 
 
-def test_a_move_that_was_interrupted_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_move_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever had been written before is left out, and whatever else is there is refused."""
     monkeypatch.setattr(copying, "_BATCH_RECORDS", 5)
 
@@ -149,7 +149,7 @@ class Used(MemoryLog):
         return await super().commit(partition, transaction)
 
 
-def test_a_log_that_is_still_used_is_not_moved() -> None:
+def test_a_log_with_unprocessed_commands_is_not_moved() -> None:
     """A command that is not decided, before or meanwhile, ends the move."""
 
     async def story() -> None:

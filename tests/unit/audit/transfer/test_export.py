@@ -59,7 +59,7 @@ async def sound(log: Log, partitions: int) -> list[PartitionReport]:
 
 
 @pytest.mark.parametrize(("here", "there"), [(1, 4), (4, 1), (4, 2), (2, 8)])
-def test_an_import_is_the_same_log(tmp_path: Path, here: int, there: int) -> None:
+def test_an_imported_log_equals_the_original_and_accepts_new_commands(tmp_path: Path, here: int, there: int) -> None:
     """Bytes, heads; the new log is sound, takes new commands in a new epoch, and goes round once more."""
 
     async def told() -> None:
@@ -115,7 +115,7 @@ class Dying:
         return int(await self._log.commit(partition, transaction))
 
 
-def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_import_can_be_resumed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whenever it died; until it is complete no sequencer starts on it, afterwards it is complete."""
     monkeypatch.setattr("mnemolog.audit.transfer.copying._BATCH_RECORDS", 7)
 

@@ -75,7 +75,7 @@ def test_a_model_with_one_precision_must_give_equal_vectors():
     assert find_wrong(embedders, blur(np.array(embedder.embed(TEXTS)), 0.1)) == [0, 1, 2, 3]
 
 
-def test_of_a_long_text_only_the_embedded_part_counts():
+def test_only_the_embedded_part_of_a_long_text_is_compared():
     embedder = HashingEmbedder()
     text = "apples and pears " * 500 + "quarterly revenue " * 500
     assert find_wrong([embedder.embed], embedder.embed([embedded_part(text)]), [text]) == []

@@ -50,7 +50,7 @@ def overlook(pipeline, command):
 
 
 @pytest.mark.parametrize("evidence", ["command", "fact"])
-def test_guarantee_7_what_an_owners_erasure_has_left_is_reported_until_it_is_erased(evidence, monkeypatch):
+def test_guarantee_7_data_missed_by_an_owners_erasure_is_reported_until_it_is_erased(evidence, monkeypatch):
     """The owner is known from the erasure's command after compaction, and from its first fact before."""
     monkeypatch.setattr("tests.support.doubles.log._forgotten", lambda commands, _: commands)  # as on Kafka
     pipeline = Pipeline()
@@ -71,7 +71,7 @@ def test_guarantee_7_what_an_owners_erasure_has_left_is_reported_until_it_is_era
     assert verify(pipeline) == []
 
 
-def test_guarantee_7_a_session_that_a_spaces_erasure_has_left_is_reported():
+def test_guarantee_7_a_session_missed_by_a_spaces_erasure_is_reported():
     """The sequencer took the space for empty."""
     pipeline = Pipeline()
     space = pipeline.say(create_space())

@@ -11,7 +11,7 @@ from tests.support.audit import scenes
 pytestmark = pytest.mark.unit
 
 
-def test_the_same_differences_are_found(tmp_path, monkeypatch):
+def test_spilling_to_disk_does_not_change_the_differences_found(tmp_path, monkeypatch):
     path = tmp_path / "log.db"
     scenes.make(path, 5, 80)
     whole, folded = scenes.verify(path)

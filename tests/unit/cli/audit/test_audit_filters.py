@@ -83,7 +83,7 @@ def test_a_session_is_replayed_by_name_and_an_unknown_id_is_called_unknown(run, 
         assert "is unknown" in run("audit", "replay", *arguments, "--json").err
 
 
-def test_a_replay_by_name_lists_only_the_erasures_that_may_belong_to_it(data, events):
+def test_a_replay_by_name_lists_only_erasures_that_could_belong_to_it(data, events):
     with Memory(data, model="hashing") as memory:
         chat = memory.conversation("run", user="ann")
         secret = chat.add("user", "My PIN is 1234.")

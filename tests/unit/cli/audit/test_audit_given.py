@@ -19,7 +19,7 @@ def store(data, command):
     return message_of([fact for fact in facts(data) if "ce_subject" in fact.headers][-1].headers["ce_subject"])
 
 
-def test_a_call_and_its_sources_are_printed_whole_as_they_were(run, data):
+def test_a_call_and_its_sources_are_printed_in_full_with_their_original_texts(run, data):
     rule, erased = store(data, add_memory(RULE)), store(data, add_memory("a secret"))
     earlier = store(data, add_message("It came broken.", group="monday"))
     given = [{"id": source, "version": 1} for source in (rule, erased, earlier)]
@@ -48,7 +48,7 @@ def test_a_call_and_its_sources_are_printed_whole_as_they_were(run, data):
     assert [item["text"] for item in record["items"]] == [RULE, None, "It came broken."]
 
 
-def test_no_record_differs_from_an_empty_one_and_from_no_message(run, data):
+def test_a_missing_record_an_empty_record_and_a_missing_message_are_distinguished(run, data):
     unrecorded, empty = (store(data, add_message(role="ASSISTANT", **fields)) for fields in ({}, {"given": []}))
 
     assert run("audit", "given", empty).out.endswith("was given nothing\n")

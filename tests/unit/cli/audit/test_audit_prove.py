@@ -49,7 +49,7 @@ def subjects(data: Path) -> list[str]:
     return [record.headers["ce_subject"] for record in facts(data) if record.value and "ce_subject" in record.headers]
 
 
-def test_guarantee_7_a_message_that_stands_is_not_proved_gone(run: Run, data: Path, prove: Prove) -> None:
+def test_guarantee_7_no_erasure_is_proved_for_a_message_that_still_exists(run: Run, data: Path, prove: Prove) -> None:
     """Whatever was erased of its group; nor is the group, which has the id of its first message."""
     for text in ("hello", "my PIN is 4711"):
         bring(data, add_message(text))
@@ -66,7 +66,9 @@ def test_guarantee_7_a_message_that_stands_is_not_proved_gone(run: Run, data: Pa
     assert [prove(asked).code for asked in (first, second, f"acme/group/{first}")] == [0, 0, 0]
 
 
-def test_guarantee_7_an_event_is_proved_gone_and_its_session_is_not(run: Run, data: Path, prove: Prove) -> None:
+def test_guarantee_7_an_events_erasure_can_be_proved_while_its_session_remains(
+    run: Run, data: Path, prove: Prove
+) -> None:
     """A session is gone when all of it is; of one that goes on, an event can be proved by its number."""
 
     def say(*commands: Command) -> str:

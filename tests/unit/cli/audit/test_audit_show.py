@@ -35,7 +35,7 @@ def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
     assert run("audit", "show", memory[:-1] + "x") == (1, "", "the log has no matching facts\n")
 
 
-def test_a_tenant_may_be_named_beside_an_id(run: Run, memory: str) -> None:
+def test_a_tenant_option_limits_an_id_to_that_tenant(run: Run, memory: str) -> None:
     """It then limits the answer to that tenant's facts."""
     run("clients", "create", "--tenant", "other")
     assert run("audit", "show", memory, "--tenant", "acme") == run("audit", "show", memory)

@@ -40,7 +40,7 @@ def key_of(tmp_path: Path) -> str:
     return str(verifier.read_heads(tmp_path / "heads")[-1]["key"])
 
 
-def test_a_cut_off_tail_is_found_against_a_signed_head(
+def test_a_signed_head_reveals_a_truncated_log(
     run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
     """Also where nothing else is left that could tell."""
@@ -59,7 +59,7 @@ def test_a_cut_off_tail_is_found_against_a_signed_head(
     assert "the log is inconsistent" in run("audit", "sign", *signer).err, "such a log is not signed"
 
 
-def test_heads_follow_each_other_and_a_new_key_is_named(
+def test_heads_are_chained_and_a_new_key_must_be_endorsed(
     run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
     """The next head names the one before; another key is refused, unless the old one names it."""
@@ -119,7 +119,7 @@ def endpoint() -> Iterator[Endpoint]:
     server.server_close()
 
 
-def test_a_place_gets_every_head_also_those_it_missed(
+def test_an_endpoint_gets_every_head_in_order_including_those_it_missed(
     run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...], endpoint: Endpoint
 ) -> None:
     """In order, each once."""
@@ -134,7 +134,7 @@ def test_a_place_gets_every_head_also_those_it_missed(
     assert "must contain http" in run("audit", "sign", *signer, "--also", "ftp://x").err
 
 
-def test_a_place_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
+def test_an_endpoint_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
     """Up to 0.3.0, a crash or a full disk could leave the file so."""
     endpoint.status = 200
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
@@ -151,14 +151,14 @@ def test_a_place_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_pat
 
 
 @pytest.mark.parametrize(("option", "path"), [("--key", "missing/audit.key"), ("--heads", "file/heads")])
-def test_a_path_that_cannot_be_created_is_named(run, tmp_path, memory, signer, option, path):
+def test_the_error_names_a_path_that_cannot_be_created(run, tmp_path, memory, signer, option, path):
     (tmp_path / "file").touch()
     said = run("audit", "sign", *signer, option, str(tmp_path / path))
     assert said.code == 1
     assert said.err.startswith(f"mnemolog: {tmp_path / path}: ")
 
 
-def test_guarantee_7_an_erasure_is_proved(
+def test_guarantee_7_a_receipt_verifies_only_when_nothing_of_the_erased_item_is_left(
     capsys, run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
     """The receipt holds with the heads from before and after; while anything is left it says so and is no proof."""

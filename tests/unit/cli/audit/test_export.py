@@ -46,7 +46,7 @@ def test_an_export_is_imported_into_a_new_folder_that_verifies(
     assert run("audit", "export", str(tmp_path / "out")).code == 1, "it holds an export already"
 
 
-def test_a_part_is_exported_by_owner_stream_and_time(run: Run, tmp_path: Path, memory: str) -> None:
+def test_an_export_can_be_filtered_by_owner_stream_and_time(run: Run, tmp_path: Path, memory: str) -> None:
     """What was not asked for is not in it, and the manifest says what was."""
     whose = ("--tenant", "acme", "--agent", "bot", "--invoker", "ann")
     assert "1 fact in" in run("audit", "export", str(tmp_path / "owner"), *whose).out
@@ -82,7 +82,7 @@ def test_the_import_of_shared_memories_says_that_sharing_is_off(
     )
 
 
-def test_a_move_names_the_settings_that_it_leaves_behind(run, data, tmp_path, memory):
+def test_an_import_lists_the_settings_that_were_not_carried_over(run, data, tmp_path, memory):
     export = tmp_path / "out"
     keep_settings(data, {"grace_days": 365, "keep_given": True})
     keep_settings(tmp_path / "prepared", {"grace_days": 365, "keep_given": True, "command_days": 1})

@@ -70,7 +70,7 @@ def afternoon():
     time.tzset()
 
 
-def test_a_terminal_gets_time_place_speaker_and_text(read):
+def test_terminal_output_shows_time_place_speaker_and_text(read):
     output = re.sub(r"(?m)^(?!2024)\d{4}-\S+ \S+", "NOW", read(*REPLAY))
 
     assert [re.sub(" +", " ", line).rstrip() for line in output.splitlines()[:-2]] == [
@@ -89,18 +89,18 @@ def test_a_terminal_gets_time_place_speaker_and_text(read):
     ]
 
 
-def test_a_terminal_gets_what_was_erased(read):
+def test_terminal_output_lists_erased_items(read):
     output = read(*REPLAY, "--as-of", "0:1")
     assert re.search(r"Erased since:\n  \S+ \S+ memory \S+, by anonymous", output)
     assert "The code" not in output
 
 
-def test_a_pipe_keeps_an_updated_event_in_its_place(run):
+def test_piped_output_keeps_an_updated_event_in_its_place(run):
     output = run("audit", "replay", "--user", "eve").out
     assert re.findall(r'(?m)^event +(\d).*"sequence":(\d)', output) == [("0", "0"), ("2", "2")]
 
 
-def test_a_terminal_names_changed_and_erased_events(read):
+def test_terminal_output_marks_changed_and_erased_events(read):
     replay = ("audit", "replay", "--user", "eve")
     assert re.findall(r"event \d|\([a-z ]+\)", read(*replay)) == ["event 0", "(last changed)", "event 2"]
 
@@ -113,7 +113,7 @@ def test_a_replay_of_one_agent_says_that_it_has_no_events(run):
     assert "omit it to see events" in run("audit", "replay", "--user", "eve", "--agent", "coder").err
 
 
-def test_a_pipe_gets_the_dates_of_a_backfill(run):
+def test_piped_output_includes_backfilled_dates(run):
     result = run(*REPLAY)
     assert re.findall(r'"(known|said)":"(.*?)"', result.out) == [("known", THEN), ("said", THEN)]
     assert (result.code, result.err) == (0, "")
@@ -139,14 +139,14 @@ def test_with_an_agent_no_other_users_facts_are_read(run, monkeypatch, verb):
     assert b"Rows 10" not in b"".join(values)
 
 
-def test_a_time_of_day_is_a_time(run, afternoon, tmp_path):
+def test_a_time_of_day_is_not_mistaken_for_a_position(run, afternoon, tmp_path):
     assert "Oslo" not in run(*REPLAY, "--as-of", "14:30").out
     assert "Oslo" in run(*REPLAY, "--as-of", "18:30").out
     assert run("audit", "export", str(tmp_path / "until"), "--until", "9:00").out.startswith("0 facts")
     assert re.match(r"\d\d facts", run("audit", "export", str(tmp_path / "since"), "--since", "09:00").out)
 
 
-def test_what_could_be_both_stays_a_position_with_a_note(run, afternoon, tmp_path):
+def test_an_ambiguous_value_is_read_as_a_position_with_a_note(run, afternoon, tmp_path):
     moved = tmp_path / "moved"
     run("audit", "export", str(tmp_path / "log"))
     run("audit", "import", str(tmp_path / "log"), where=moved)  # This begins epoch 1.
@@ -156,7 +156,7 @@ def test_what_could_be_both_stays_a_position_with_a_note(run, afternoon, tmp_pat
     assert [text for text, result in results.items() if "Oslo" not in result.out] == ["2:30"]
 
 
-def test_a_program_is_told_that_a_time_of_day_needs_its_date(data, tmp_path):
+def test_the_python_api_rejects_a_time_of_day_without_a_date(data, tmp_path):
     with Memory(shutil.copytree(data, tmp_path / "copy"), model="hashing") as memory:
         assert memory.search("Lives in Oslo.", user="ida", as_of="0:30")
         with pytest.raises(Invalid, match="needs its date and zone"):

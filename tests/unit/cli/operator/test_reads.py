@@ -89,7 +89,7 @@ def test_each_command_that_shows_or_copies_texts_leaves_a_record(run, data, memo
     assert unrecorded == []
 
 
-def test_reading_the_usage_log_is_recorded_for_each_tenant_shown_also_beside_a_holder(run, data, memory_id):
+def test_reading_the_usage_log_is_recorded_for_each_tenant_shown_even_with_a_holder(run, data, memory_id):
     with Memory(data, tenant="bolt", settings={"usage": "queries"}) as memory:
         memory.add("Bob likes rum.", user="bob")
         assert run("audit", "show", memory_id).code == 0
@@ -99,7 +99,7 @@ def test_reading_the_usage_log_is_recorded_for_each_tenant_shown_also_beside_a_h
     assert {record["tenant"]: record["found"] for record in records if not record["scope"]} == {"acme": 2, "bolt": 1}
 
 
-def test_a_look_that_finds_nothing_stores_no_name(run, data, memory_id):
+def test_a_read_that_finds_nothing_records_no_user_name(run, data, memory_id):
     del memory_id
     before = count_reads(data)
     assert run("audit", "show", "--user", "erased", "--agent", "assistant").code == 1
@@ -107,7 +107,7 @@ def test_a_look_that_finds_nothing_stores_no_name(run, data, memory_id):
     assert count_reads(data) == before
 
 
-def test_a_period_may_reach_beyond_the_calendar(run, memory_id):
+def test_a_period_may_extend_beyond_the_range_of_datetime(run, memory_id):
     first, last = "0001-01-01T00:00:00+05:00", "9999-12-31T23:59:59-05:00"
     assert "which tea" in run("audit", "usage", "--since", first, "--until", last).out
     assert "likes tea" in run("audit", "replay", memory_id, "--as-of", last).out

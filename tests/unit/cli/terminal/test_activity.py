@@ -78,7 +78,7 @@ def wait_for_ticks(monkeypatch):
     until(lambda: len(ticks) > 5)
 
 
-def test_any_silent_command_shows_that_it_works(terminal, monkeypatch):
+def test_a_silent_command_shows_a_status_line(terminal, monkeypatch):
     with terminal() as screen:
 
         def work(*_):

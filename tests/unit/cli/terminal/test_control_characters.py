@@ -29,7 +29,7 @@ OBEYED = set("\x9b\x7f\u202e\u2066\u200f\x1b\u2028")
         ("people", "export", HOSTILE, "--tenant", "acme", "--text"),
     ],
 )
-def test_no_command_prints_what_a_terminal_would_obey(run: Run, data: Path, command: tuple[str, ...]) -> None:
+def test_no_command_prints_raw_control_characters(run: Run, data: Path, command: tuple[str, ...]) -> None:
     """C1 controls, DEL, marks that turn the writing around: each is spelled; JSON says the same as before."""
     bring(data, sample_commands.add_memory(HOSTILE, invoker=HOSTILE))
     decided(run)

@@ -42,13 +42,13 @@ def test_every_file_layout_gives_the_same_objects(saved: Callable[[list[str]], s
     assert [(one.value, one.why) for one in read(saved(LINES))] == [(value, "") for value in OBJECTS]
 
 
-def test_an_object_may_end_in_a_line_that_begins_like_another() -> None:
+def test_an_object_may_continue_on_a_line_that_starts_with_a_brace() -> None:
     """An export of two memories, a line each, is one object."""
     (one,) = read('{"results": [{"id": 1},\n{"id": 2}]}')
     assert one.value == {"results": [{"id": 1}, {"id": 2}]}
 
 
-def test_each_object_comes_with_its_line() -> None:
+def test_each_object_is_returned_with_its_line_number() -> None:
     """A complaint about it can be looked up."""
     assert [one.line for one in read("\n[\n{},\n\n{}]")] == [3, 5]
     assert [one.line for one in read("# title\n{}\n\n{}")] == [2, 4]

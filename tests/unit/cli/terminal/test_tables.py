@@ -18,7 +18,9 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "dumb")
 
 
-def test_credentials_are_a_table_for_a_person_and_lines_for_a_pipe(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_credentials_are_listed_as_a_table_on_a_terminal_and_as_lines_in_a_pipe(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """`--json` is the same for both."""
     token = made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json"))
     assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  since ")
