@@ -1,4 +1,4 @@
-"""A question about one slot reads its facts, all of them, and few others, also while the views lag."""
+"""A query for one slot reads all of its facts and few others, even while the views lag."""
 
 from __future__ import annotations
 
@@ -22,12 +22,10 @@ class CountingLog:
     """A log that counts what is read."""
 
     def __init__(self, log: Facts) -> None:
-        """Wrap a log."""
         self._log, self.read = log, 0
         self.end, self.commands, self.bounds = log.end, log.commands, log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return facts, and count them."""
         found = await self._log.facts(partition, start, limit)
         self.read += len(found)
         return found
@@ -39,7 +37,7 @@ async def everything(log: Facts) -> list[FactRecord]:
 
 
 def test_a_slots_reader_returns_all_of_its_facts_and_no_others(tmp_path: Path) -> None:
-    """Before and after more is written and erased; credentials, whose streams have no id, count, too."""
+    """Checked before and after further writes and erasures. Includes credentials, whose streams have no id."""
 
     async def story() -> None:
         folder = Folder(tmp_path / "log.db")

@@ -1,4 +1,4 @@
-"""An audit reads a partition to an end that is fixed when it begins."""
+"""An audit reads a partition only up to the end offset that it saw when it began."""
 
 from __future__ import annotations
 
@@ -15,20 +15,19 @@ pytestmark = pytest.mark.unit
 
 
 class Busy(MemoryLog):
-    """A log that somebody writes to with each look at it; a marker, which nobody is given, stands at its end."""
+    """A log that grows with each read, and ends with a transaction marker that readers never see."""
 
     def __init__(self, there: int) -> None:
-        """Hold so many facts at the beginning."""
         super().__init__(lambda: 0)
         self.there = there
 
     async def end(self, partition: int) -> int:
-        """Return the offset behind the marker."""
+        """Return the offset after the marker."""
         del partition
         return self.there + 1
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return what is there, and let two more come."""
+        """Return the existing facts, and add two more."""
         del partition
         found = [FactRecord(f"s@{n}", {}, b"{}", n) for n in range(start, min(self.there, start + min(limit, 3)))]
         self.there += 2
@@ -39,7 +38,7 @@ class Busy(MemoryLog):
     ("start", "below", "wanted"), [(0, None, 8), (5, None, 8), (0, 4, 4), (0, 99, 8), (8, None, 8)]
 )
 def test_reading_stops_at_the_initial_end_offset(start: int, below: int | None, wanted: int) -> None:
-    """However much comes meanwhile: on a busy log, a reader who waits for a pause would never be done."""
+    """On a busy log, a reader that waited for a pause would never finish."""
 
     async def read() -> list[int]:
         return [record.offset async for page in pages(Busy(7), 0, start, below) for record in page]

@@ -1,4 +1,4 @@
-"""The Merkle tree over links: RFC 6962's own examples, and two ways to compute it that agree."""
+"""The Merkle tree matches the examples of RFC 6962 and the verifier's own implementation."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ ROOTS = [
 
 
 def test_the_roots_are_those_of_rfc_6962() -> None:
-    """As others compute them, at every size."""
     tree = Tree()
     assert tree.root() == hashlib.sha256(b"").digest() == verifier.root_of([])
     for leaf, wanted in zip(LEAVES, ROOTS, strict=True):
@@ -38,5 +37,4 @@ def test_the_roots_are_those_of_rfc_6962() -> None:
 
 @given(st.lists(st.binary(min_size=32, max_size=32), max_size=70))
 def test_the_verifier_computes_the_same_root(links: list[bytes]) -> None:
-    """Leaf by leaf here, level by level there."""
     assert root(links) == verifier.root_of(links)

@@ -1,4 +1,4 @@
-"""Rows as a store has them, compared with a fold: by their text where it is the very same, by their members else."""
+"""Stored rows are compared with rebuilt rows as text first, and field by field if the text differs."""
 
 from __future__ import annotations
 
@@ -23,20 +23,19 @@ Respell = Callable[[str], str | bytes]
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Give a database with a past."""
+    """Provide a database with some history."""
     scenes.make(tmp_path / "mnemolog.db", 13, 60)
     return tmp_path / "mnemolog.db"
 
 
 @pytest.fixture
 def database(path: Path) -> Iterator[sqlite3.Connection]:
-    """Give a connection to it."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         yield connection
 
 
 def respelt(database: sqlite3.Connection, respell: Respell) -> str:
-    """Spell the fields of a memory anew; return its key."""
+    """Rewrite the JSON of a memory's fields, and return its key."""
     sql = "SELECT id, key, fields FROM view_rows WHERE instr(fields, '\"text_version\":0,') ORDER BY id"
     identifier, key, text = database.execute(sql).fetchone()
     database.execute("UPDATE view_rows SET fields = ? WHERE id = ?", (respell(text), identifier))
@@ -56,7 +55,7 @@ def respelt(database: sqlite3.Connection, respell: Respell) -> str:
 def test_equal_values_of_different_json_types_are_reported(
     path: Path, database: sqlite3.Connection, respell: Respell
 ) -> None:
-    """JSON tells 0 from 0.0, false and "0", though Python takes some of them for equal; the last of two counts."""
+    """JSON distinguishes 0 from 0.0 and false, although Python treats them as equal. The last duplicate key wins."""
     key = respelt(database, respell)
     found = scenes.verify(path)[0].found
     assert (found.count, found.said) == (1, [f"row {key} differs from the log in text_version"])
@@ -74,13 +73,11 @@ def test_equal_values_of_different_json_types_are_reported(
 def test_equal_json_that_is_serialized_differently_is_not_reported(
     path: Path, database: sqlite3.Connection, respell: Respell
 ) -> None:
-    """What is not the very text is read, and its members are compared."""
     respelt(database, respell)
     assert scenes.verify(path)[0].found == Differences()
 
 
 def test_a_full_dump_equals_the_rows_read_by_key(database: sqlite3.Connection) -> None:
-    """Rows without places and places without a row among them: each row has its own places."""
     database.execute("INSERT INTO view_rows (key, fields) VALUES ('acme/memory/bare', '{}')")
     some = database.execute("SELECT id FROM view_rows ORDER BY id").fetchall()
     database.executemany("DELETE FROM view_places WHERE \"row\" = ? AND family = 'space'", some[::2])

@@ -1,6 +1,6 @@
-"""Tampering: each single change to a copy of a log and its views is found, and nothing is found where nothing changed.
+"""Every single change to a copy of the log or views is detected, and an untouched copy passes.
 
-MNEMOLOG_TEST_TAMPERINGS=1000 pytest tests/unit/audit/test_tampering.py        many more of them
+To try more changes: MNEMOLOG_TEST_TAMPERINGS=1000 pytest tests/unit/audit/test_tampering.py
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ SEED = 3
 
 @pytest.fixture(scope="module")
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Give a database with a past of some hundred facts."""
+    """Provide a database with a few hundred facts."""
     path = tmp_path_factory.mktemp("scene") / "mnemolog.db"
     scenes.make(path, SEED, 300)
     return path
 
 
 def expired(scene: Path, path: Path) -> Path:
-    """Return a copy whose command log retention has emptied, but for the newest."""
+    """Return a copy in which all but the newest commands have expired."""
     shutil.copy(scene, path)
 
     async def expire() -> None:
@@ -52,9 +52,9 @@ def expired(scene: Path, path: Path) -> Path:
 
 
 def unnoticed(scene: Path, folder: Path, changes: Sequence[Change], count: int, *, seed: int) -> list[str]:
-    """Make so many single changes, each to a copy of its own; return those that verification does not find.
+    """Apply each change to its own copy, and return the changes that verification misses.
 
-    In turn, a change is looked for in one process, and as several would that share the slots.
+    Verification alternates between checking all slots together and splitting them as a process pool would.
     """
     heads = scenes.heads_of(scenes.verify(scene)[0])
     copy, missed = folder / "copy.db", []
@@ -73,15 +73,14 @@ def unnoticed(scene: Path, folder: Path, changes: Sequence[Change], count: int, 
 
 @pytest.mark.timeout(1_800)
 def test_every_change_of_the_log_is_found(scene: Path, tmp_path: Path) -> None:
-    """A flipped bit, a fact that is gone, twice, swapped or rewritten, a cut-off tail, a whole stream removed."""
     assert unnoticed(scene, tmp_path, OF_THE_LOG, CHANGES, seed=1) == []
 
 
 @pytest.mark.timeout(1_800)
 def test_changes_to_chained_data_are_found_even_after_the_commands_expire(scene: Path, tmp_path: Path) -> None:
-    """By chains, ordinals and signed heads alone, when the command log has expired.
+    """Only the chains, ordinals and signed heads are left to detect them.
 
-    Only the header `source` is then nobody's claim: no link covers it.
+    The exception is the `source` header, which no link covers.
     """
     old = expired(scene, tmp_path / "old.db")
     missed = unnoticed(old, tmp_path, OF_THE_LOG, CHANGES, seed=2)
@@ -90,13 +89,12 @@ def test_changes_to_chained_data_are_found_even_after_the_commands_expire(scene:
 
 @pytest.mark.timeout(1_800)
 def test_every_change_of_a_view_is_found(scene: Path, tmp_path: Path) -> None:
-    """A field, a row, a place, the size of an index."""
     assert unnoticed(scene, tmp_path, OF_THE_VIEWS, CHANGES // 2, seed=3) == []
 
 
 @pytest.mark.parametrize("seed", range(4, 4 + max(1, CHANGES // 20)))
 def test_guarantee_7_chains_verify_across_erasures(tmp_path: Path, seed: int) -> None:
-    """Also after erasures, with forgotten commands, and with none left at all."""
+    """Also checked after some or all commands have been removed."""
     path = tmp_path / "untouched.db"
     scenes.make(path, seed, 150)
     result, _ = scenes.verify(path)

@@ -1,4 +1,4 @@
-"""The stand-alone verifier accepts what is good, and refuses every changed export, head and receipt."""
+"""The stand-alone verifier accepts valid exports, heads and receipts, and rejects altered ones."""
 
 from __future__ import annotations
 
@@ -43,10 +43,9 @@ async def heads_of(told: Told) -> dict[int, tuple[int, str]]:
 
 
 class Proofs:
-    """A past with three heads signed on the way, an export of it, and a receipt for each thing that is erased."""
+    """A history with three signed heads, its export, and a receipt for each erased item."""
 
     def __init__(self, folder: Path) -> None:
-        """Live through it."""
         self.folder = folder
         self.export, self.heads = folder / "export", folder / "heads"
         self.receipts: list[Mapping[str, Any]] = []
@@ -74,12 +73,12 @@ class Proofs:
 
 @pytest.fixture(scope="module")
 def proofs(tmp_path_factory: pytest.TempPathFactory) -> Proofs:
-    """Give proofs that must not be written to."""
+    """Provide shared proofs, which tests must not modify."""
     return Proofs(tmp_path_factory.mktemp("proofs"))
 
 
 def leaves(value: Any, way: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
-    """Yield the way to every value that holds no others."""
+    """Yield the path to each leaf value."""
     inner = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else None
     if inner is None or not value:
         yield way
@@ -107,7 +106,6 @@ def changed(document: Mapping[str, Any], dice: random.Random) -> dict[str, Any]:
 
 
 def run(*arguments: object) -> int:
-    """Run the verifier."""
     return verifier.main([str(argument) for argument in arguments])
 
 
@@ -139,7 +137,7 @@ def test_a_malformed_trust_key_is_a_usage_error(proofs: Proofs, capsys: pytest.C
 
 @pytest.mark.parametrize("seed", range(60))
 def test_a_changed_receipt_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
-    """Whatever is changed in it, also by somebody who can sign it anew."""
+    """It is refused even if the forger can sign it again."""
     dice = random.Random(seed)
     forged = changed(dice.choice(proofs.receipts), dice)
     if seed % 2 and forged.keys() >= {"key", "signature"}:
@@ -157,7 +155,7 @@ def test_a_receipt_for_one_entry_does_not_prove_the_whole_stream_erased(proofs: 
 
 
 def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> None:
-    """The first receipts name none: they are about the whole stream, of which all must be erased."""
+    """The earliest receipts name no entry, so they claim that the whole stream is erased."""
     for one in proofs.receipts:
         first = KEY.sign_document(
             {name: value for name, value in one.items() if name not in {"entry", "key", "signature"}}
@@ -170,9 +168,9 @@ def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> Non
 
 
 def test_a_receipt_stays_valid_when_its_slot_grows(proofs: Proofs) -> None:
-    """A later head may speak of more; one from before the receipt may not: that would hide a tail that was cut off.
+    """A later head may count more facts. An earlier head may not, because that would hide a truncated log.
 
-    Nor may all be later: whoever has stolen the key could date a receipt back behind every head.
+    At least one head must be earlier, or someone with a stolen key could backdate a receipt to before all heads.
     """
     one = proofs.receipts[0]
     slot, size = one["slot"]["slot"], len(one["slot"]["links"])
@@ -194,12 +192,12 @@ def test_a_receipt_stays_valid_when_its_slot_grows(proofs: Proofs) -> None:
 
 
 def changed_and_signed(document: Mapping[str, Any], dice: random.Random) -> dict[str, Any]:
-    """Return a receipt with something changed that it is to prove, signed with the right key."""
+    """Return a receipt whose claim is altered, signed with the right key."""
     free = {"key", "signature", "created", "unseen", "format"}
     proved = {name: value for name, value in document.items() if name not in free}
     while True:
         other = changed(proved, dice)
-        # Transport headers are nobody's claim, nor is that there is no entry; all else of a receipt follows from links.
+        # Links cover everything in a receipt except transport headers and the absence of an entry.
         sealed = (
             [[one["headers"].get(n) for n in verifier.SEALED] + [one["value"]] for one in other["erasures"]]
             if "erasures" in other
@@ -212,7 +210,6 @@ def changed_and_signed(document: Mapping[str, Any], dice: random.Random) -> dict
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_changed_head_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
-    """A changed value, a head left out, one signed by a stranger."""
     dice = random.Random(seed)
     shutil.copytree(proofs.heads, tmp_path / "heads")
     files = sorted((tmp_path / "heads").iterdir())
@@ -231,7 +228,7 @@ def test_a_changed_head_is_refused(proofs: Proofs, tmp_path: Path, seed: int) ->
 
 @pytest.mark.parametrize("seed", range(50))
 def test_a_changed_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
-    """A line that is changed, left out, twice, or swapped; with a manifest that was made to fit, too."""
+    """Lines are changed, dropped, duplicated or swapped, with or without a matching manifest."""
     dice = random.Random(seed)
     shutil.copytree(proofs.export, tmp_path / "export")
     file, told = tmp_path / "export" / "facts.jsonl", tmp_path / "export" / "manifest.json"
@@ -266,7 +263,7 @@ def test_a_changed_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_changed_partial_export_is_refused(proofs: Proofs, tmp_path: Path, seed: int) -> None:
-    """Also where its first facts are not in it: what is there continues the chain of what is there before it."""
+    """Even without a stream's first facts, each exported fact must continue the chain of the one before it."""
     dice = random.Random(seed)
     shutil.copytree(proofs.export, tmp_path / "part")
     file, told = tmp_path / "part" / "facts.jsonl", tmp_path / "part" / "manifest.json"
@@ -288,7 +285,6 @@ def test_a_changed_partial_export_is_refused(proofs: Proofs, tmp_path: Path, see
 
 
 def test_a_rotated_signing_key_must_be_endorsed_by_the_old_key(tmp_path: Path) -> None:
-    """A head by a key that nobody has named is refused; by one that the old key names it is not."""
     first = new_head(KEY, "a", {1: (1, "00" * 32)}, None)
     named = new_head(OTHER, "b", {1: (2, "11" * 32)}, first, old=KEY)
     verifier.check_heads([first, named, new_head(OTHER, "c", {1: (2, "11" * 32)}, named)], KEY.public)

@@ -1,4 +1,4 @@
-"""The measure of learning counts what goes wrong, as well as what goes right."""
+"""The learning benchmark counts mistakes as well as successes."""
 
 import pytest
 

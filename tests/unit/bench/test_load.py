@@ -1,4 +1,4 @@
-"""The load's report: what it calls wrong, and a plot that can be looked at."""
+"""The load test's report: its figures, the problems that it flags, and its plot."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 
 def heard(growth: float) -> LoadReport:
-    """Return 400 seconds of requests, with a process that grows by so many bytes a second."""
+    """Return 400 seconds of requests, with a process that grows by a given number of bytes per second."""
     found = LoadReport()
     for second in range(400):
         found.requests.append((second, "search memories" if second % 2 else "add memory", 0.001 * (1 + second % 10)))
@@ -27,7 +27,6 @@ def heard(growth: float) -> LoadReport:
 
 
 def test_the_report_has_latency_by_kind_and_quarter_and_memory_by_process() -> None:
-    """Percentiles are of what was heard; a flat process is told to be flat; a server may grow with what it keeps."""
     figures = heard(0).figures(400)
     assert (figures["requests"], figures["requests per second"], figures["errors"]) == (400, 1.0, 0)
     assert figures["latency ms"]["add memory"] == {"count": 200, "p50": 5.0, "p95": 9.0, "p99": 9.0, "max": 9.0}
@@ -38,7 +37,7 @@ def test_the_report_has_latency_by_kind_and_quarter_and_memory_by_process() -> N
 
 
 def test_memory_growth_and_errors_are_reported_as_problems() -> None:
-    """Five percent more in the last quarter than in the second is too much; so is one error."""
+    """Memory growth of five percent between the second and last quarters is a problem, and so is a single error."""
     growing = heard(0.15 * MIB)
     growing.errors.append("add memory: 500")
     said = list_problems(growing.figures(400))
@@ -49,7 +48,6 @@ def test_memory_growth_and_errors_are_reported_as_problems() -> None:
 
 
 def test_the_plot_is_valid_svg_with_a_line_for_each_process() -> None:
-    """It is well-formed SVG, and its lines have as many points as there were looks."""
     picture = ET.fromstring(heard(1).picture(400, "a title & more"))  # noqa: S314 -- made above
     lines = [element for element in picture.iter() if element.tag.endswith("polyline")]
     assert [len(line.attrib["points"].split()) for line in lines] == [60, 60, 60, 400, 400, 400]
@@ -58,7 +56,6 @@ def test_the_plot_is_valid_svg_with_a_line_for_each_process() -> None:
 
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="memory is read from /proc")
 def test_memory_is_measured_for_descendant_processes_only() -> None:
-    """Looked at from its parent, this process is there, by its name; a process without children has none of it."""
     assert resident(os.getppid())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:  # noqa: S607 -- it has no children, as this one may
         assert not resident(child.pid)

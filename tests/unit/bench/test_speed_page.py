@@ -1,4 +1,4 @@
-"""The page of figures says what the data says."""
+"""The published speed figures match the recorded results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`mnemolog backup`, `restore` and `erasures`: nothing forgotten since a backup comes back with it."""
+"""`mnemolog backup`, `restore` and `erasures`: data erased after a backup is not restored."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SECRET = "the launch code of the red button is"
 
 @pytest.fixture
 def story(run: Run, data: Path, tmp_path: Path) -> dict[str, list[str]]:
-    """Bring two of everything, back up, then forget one of each in its own way, and say something new."""
+    """Store two of everything and back up. Then erase one of each, and add something new."""
     for nth in ("0", "1"):
         bring(data, sample_commands.add_memory(f"{SECRET} memory {nth}"))
         bring(data, sample_commands.add_message(f"{SECRET} message {nth}"))
@@ -63,7 +63,6 @@ def story(run: Run, data: Path, tmp_path: Path) -> dict[str, list[str]]:
 def test_guarantee_7_a_restore_does_not_bring_back_erased_hidden_or_revoked_data(
     run: Run, data: Path, tmp_path: Path, story: dict[str, list[str]]
 ) -> None:
-    """What was erased since is in no file of the restored folder; what was hidden or revoked is so again."""
     listed = tmp_path / "erasures.jsonl"
     assert run("erasures", "list", str(listed)).code == 0
     assert files_with(tmp_path / "backup", f"{SECRET} memory 0") == ["mnemolog.db"], "or the search would find nothing"
@@ -100,7 +99,6 @@ def test_guarantee_7_a_restore_does_not_bring_back_erased_hidden_or_revoked_data
 def test_a_restored_folder_can_be_written_backed_up_and_restored_again(
     run: Run, data: Path, tmp_path: Path, story: dict[str, list[str]]
 ) -> None:
-    """It takes commands, can be backed up as one file and restored; its list knows what the list before did."""
     del story
     listed = tmp_path / "erasures.jsonl"
     run("erasures", "list", str(listed))
@@ -122,7 +120,6 @@ def test_a_restored_folder_can_be_written_backed_up_and_restored_again(
 def test_guarantee_7_an_erasure_list_includes_owners_erased_before_the_backup(
     run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """It is of the same log: nothing has come back, and nothing of the backup is unknown to it."""
     bring(data, sample_commands.add_memory("one"))
     bring(data, sample_commands.erase_owner())
     decided(run)
@@ -137,7 +134,7 @@ def test_guarantee_7_an_erasure_list_includes_owners_erased_before_the_backup(
 def test_guarantee_7_an_owner_who_was_being_erased_in_a_backup_is_in_no_restored_file(
     run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """The backup was taken when nothing was left of him but the fact that hid him: his name goes with that."""
+    """At the time of the backup, the owner's name remained only in the fact that hid their data."""
     bring(data, sample_commands.add_memory("one", agent="a-name-to-be-forgotten"))
     bring(data, sample_commands.erase_owner(agent="a-name-to-be-forgotten"))
     cut_short(data)
@@ -153,7 +150,7 @@ def test_guarantee_7_an_owner_who_was_being_erased_in_a_backup_is_in_no_restored
 
 
 def test_guarantee_7_a_restore_without_a_newer_list_is_refused(run: Run, data: Path, tmp_path: Path) -> None:
-    """No list, the backup's own, one cut short, one of another log: each is refused by what is wrong with it."""
+    """The error says whether the list is missing, is the backup's own, is truncated, or belongs to another log."""
     bring(data, sample_commands.add_memory("one"))
     bring(data, sample_commands.add_memory("two"))
     decided(run)
@@ -178,7 +175,6 @@ def test_guarantee_7_a_restore_without_a_newer_list_is_refused(run: Run, data: P
 def test_guarantee_9_a_damaged_backup_is_refused_and_existing_files_are_never_overwritten(
     run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """A changed or incomplete backup is refused; neither a backup nor a restore writes over what is there."""
     bring(data, sample_commands.add_memory("one"))
     decided(run)
     backup, new = tmp_path / "backup", tmp_path / "new"
@@ -198,7 +194,7 @@ def test_guarantee_9_a_damaged_backup_is_refused_and_existing_files_are_never_ov
 def test_guarantee_7_an_interrupted_backup_or_restore_leaves_no_files(
     run: Run, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By Ctrl-C at once; by a kill with the next one, whatever its name; a backup at work beside it is left alone."""
+    """Ctrl-C cleans up at once. After a kill, the next backup cleans up, but leaves running backups alone."""
     bring(data, sample_commands.add_memory(SECRET))
     decided(run)
     assert run("backup", str(tmp_path / "whole")).code == 0
@@ -222,7 +218,6 @@ def test_guarantee_7_an_interrupted_backup_or_restore_leaves_no_files(
 
 
 def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, data: Path, tmp_path: Path) -> None:
-    """Whatever a neighbour is called, and even if it is a data folder."""
     bring(data, sample_commands.add_memory("one"))
     decided(run)
     neighbours = ("monday.part", "other.part", ".new.restoring", ".mnemolog-working-mine")

@@ -1,4 +1,4 @@
-"""`mnemolog clients` and `tokens`: JSON that programs can rely on, and no secret shown twice."""
+"""`mnemolog clients` and `tokens` print stable JSON, and show each secret only once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_a_client_is_printed_once_as_json(run: Run, data: Path) -> None:
-    """Id, secret and tenant, nothing more; the folder keeps a hash and is for its owner alone."""
     client = made(run("clients", "create", "--tenant", "acme", "--id", "sb", "--json"))
     assert client.keys() == {"id", "secret", "tenant"}
     assert (client["id"], client["tenant"]) == ("sb", "acme")
@@ -28,7 +27,6 @@ def test_a_client_is_printed_once_as_json(run: Run, data: Path) -> None:
 
 
 def test_a_token_is_printed_once_as_json(run: Run) -> None:
-    """Id, token, tenant and user, nothing more; each has an id and a secret of its own."""
     one, two = (made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json")) for _ in range(2))
     assert one.keys() == {"id", "token", "tenant", "user"}
     assert (one["tenant"], one["user"]) == ("acme", "ann")
@@ -45,7 +43,7 @@ def test_no_secret_begins_with_a_dash(kind: str, field: str, run: Run, monkeypat
 
 
 def test_guarantee_7_a_users_name_is_not_stored_with_their_token(run: Run, data: Path) -> None:
-    """What is kept of credentials is never erased: so the user is in the token, and found by who knows the name."""
+    """Credential records are never erased, so only the token itself contains the user's name."""
     one = made(run("tokens", "create", "--tenant", "acme", "--user", "zz-anna", "--json"))
     run("tokens", "create", "--tenant", "acme", "--user", "bob")
     (found,) = json.loads(run("tokens", "list", "--user", "zz-anna", "--json").out)
@@ -57,7 +55,6 @@ def test_guarantee_7_a_users_name_is_not_stored_with_their_token(run: Run, data:
 
 @pytest.mark.parametrize("kind", ["clients", "tokens"])
 def test_a_credential_can_be_given_an_expiry(kind: str, run: Run) -> None:
-    """After days or at a time, which the list tells; what has passed or is no time is refused."""
     for when in ("90d", "2999-01-01T00:00:00Z"):
         assert run(kind, "create", "--tenant", "acme", "--expires", when).code == 0
     assert "until 2999-01-01T00:00:00" in run(kind, "list").out
@@ -67,7 +64,7 @@ def test_a_credential_can_be_given_an_expiry(kind: str, run: Run) -> None:
 
 
 def test_a_secret_is_printed_although_commands_wait_in_the_folder(run: Run, data: Path) -> None:
-    """Those are decided while the folder is opened, so they do not count against the wait for a write."""
+    """Pending commands are decided while the folder opens, so they do not count against the write timeout."""
     begin(data)
     for number in range(20):
         bring(
@@ -79,7 +76,6 @@ def test_a_secret_is_printed_although_commands_wait_in_the_folder(run: Run, data
 
 
 def test_creating_a_client_prints_a_line_with_the_sdk_variables(run: Run) -> None:
-    """The SAP SDK's variables, with the address and the identity zone that were given."""
     said = run("clients", "create", "--tenant", "acme", "--identityzone", "prov", "--url", "http://m:1")
     secret = next(line.split()[1] for line in said.out.splitlines() if line.startswith("secret"))
     (line,) = (line for line in said.out.splitlines() if "_UAA=" in line)
@@ -91,7 +87,6 @@ def test_creating_a_client_prints_a_line_with_the_sdk_variables(run: Run) -> Non
     ("kind", "options", "secret"), [("clients", (), "secret"), ("tokens", ("--user", "ann"), "token")]
 )
 def test_lists_never_show_secrets(kind: str, options: tuple[str, ...], secret: str, run: Run, data: Path) -> None:
-    """Neither the secret nor its hash, for people or programs; what was revoked is gone from the list."""
     begin(data)
     assert run(kind, "list") == (0, "none yet\n", "")
     one = made(run(kind, "create", "--tenant", "acme", *options, "--role", "auditor", "--json"))
@@ -114,7 +109,6 @@ def test_lists_never_show_secrets(kind: str, options: tuple[str, ...], secret: s
 
 
 def test_revoking_an_unknown_credential_fails(run: Run, data: Path) -> None:
-    """An unknown id is named; one that two tenants have needs the tenant; another tenant's does not count."""
     begin(data)
     said = run("clients", "revoke", "nobody")
     assert said == (1, "", "mnemolog: clients: id nobody was not found; check the id and --tenant\n")
@@ -128,7 +122,6 @@ def test_revoking_an_unknown_credential_fails(run: Run, data: Path) -> None:
 
 
 def test_a_duplicate_client_id_is_rejected(run: Run) -> None:
-    """A refusal by the sequencer is exit code 1 and a sentence, and the client stays as it was."""
     first = made(run("clients", "create", "--tenant", "acme", "--id", "sb", "--json"))
     said = run("clients", "create", "--tenant", "acme", "--id", "sb")
     assert (said.code, said.out) == (1, "")
@@ -139,7 +132,6 @@ def test_a_duplicate_client_id_is_rejected(run: Run) -> None:
 
 @pytest.mark.parametrize("kind", ["clients", "tokens"])
 def test_a_secret_can_be_written_to_a_private_file(kind: str, run: Run, data: Path, tmp_path: Path) -> None:
-    """Nothing of it is printed; a file that is there is left as it is, and nobody is let in for it."""
     begin(data)
     file = tmp_path / "secret.json"
     assert run(kind, "create", "--tenant", "acme", "--out", str(file)).out == ""

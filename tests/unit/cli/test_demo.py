@@ -1,4 +1,4 @@
-"""The demo stops the server that it has started, whoever ends it and when."""
+"""The demo always stops the server that it started, however it is ended."""
 
 from __future__ import annotations
 
@@ -43,7 +43,6 @@ sys.exit(main(["demo"]))
 @pytest.mark.parametrize("when", ["starting", "running"])
 @pytest.mark.parametrize(("told", "code"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
 def test_a_signal_stops_the_demos_server_even_during_startup(told: signal.Signals, code: int, when: str) -> None:
-    """Also one that comes while the server starts."""
     with subprocess.Popen([sys.executable, "-c", DEMO, when], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "there\n"
@@ -54,7 +53,7 @@ def test_a_signal_stops_the_demos_server_even_during_startup(told: signal.Signal
 
 def test_without_the_sdks_it_says_how_to_install_the_tested_ones(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "sap_cloud_sdk.agent_memory", None)
-    monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # so that what the demo sets is taken back
+    monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # so that the demo's change is undone
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))
     show_sdks(None)
     assert f"pip install {' '.join(project['dependency-groups']['sdks'])}\n" in capsys.readouterr().out

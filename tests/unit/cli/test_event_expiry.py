@@ -43,7 +43,7 @@ def swept(run, data, tmp_path, monkeypatch):
     with Memory(data, model="hashing") as memory:
         memory.set_retention(message_days=30)
         preview, report = (json.loads(run("retention", "sweep", "--json", *dry).out) for dry in (["--dry-run"], []))
-        memory.set_retention(message_days=None)  # No later sweep may make up for what a restore misses.
+        memory.set_retention(message_days=None)  # Otherwise a later sweep could hide a faulty restore.
 
     ids = {user: [f"{event.session_id}/{event.sequence}" for event in events[user]] for user in SIZES}
     session_ids = {user: events[user][0].session_id for user in SIZES}

@@ -1,4 +1,4 @@
-"""The command line as people type it: help, near misses, other names of options, and terminals that cannot show all."""
+"""Help, typos, option aliases, and terminals that cannot display every character."""
 
 from __future__ import annotations
 
@@ -33,7 +33,6 @@ pytestmark = pytest.mark.unit
     ],
 )
 def test_unambiguous_variants_of_a_command_are_normalized(typed: str, meant: str) -> None:
-    """Where there is one thing that it can mean; values stay as they are."""
     assert normalize_arguments(typed.split(), {"serve", "log", "publish", "clients"}) == meant.split()
 
 
@@ -52,7 +51,6 @@ def test_unambiguous_variants_of_a_command_are_normalized(typed: str, meant: str
     ],
 )
 def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """The exit code is 2, and what may have been meant is one of what there is."""
     with pytest.raises(SystemExit) as ended:
         main(typed.split())
     assert ended.value.code == 2
@@ -78,7 +76,6 @@ def test_a_better_suggestion_takes_precedence_over_a_similar_name(typed, meant, 
 
 
 def test_every_way_to_ask_for_help_exits_with_0(capsys: pytest.CaptureFixture[str]) -> None:
-    """Nothing at all is a question too."""
     for typed in ([], ["help"], ["help", "log", "show"]):
         with pytest.raises(SystemExit) as ended:
             main(typed)
@@ -87,7 +84,6 @@ def test_every_way_to_ask_for_help_exits_with_0(capsys: pytest.CaptureFixture[st
 
 
 def test_option_aliases_and_abbreviations_are_accepted() -> None:
-    """Released ones and those of other commands; abbreviations go on working, and help shows one name."""
     log, audit = parser(["log"]), parser(["audit"])
     for one in ("--last=3", "--limit=3", "-n3", "--las=3"):
         assert log.parse_args(["log", "show", one]).last == 3
@@ -111,7 +107,6 @@ def test_option_aliases_and_abbreviations_are_accepted() -> None:
     ],
 )
 def test_positional_arguments_can_be_given_as_options(by_place: str, by_name: str) -> None:
-    """The same option for the same thing in every command, and both ways mean the same."""
     assert vars(parser().parse_args(by_name.split())) == vars(parser().parse_args(by_place.split()))
 
 
@@ -127,14 +122,13 @@ def test_positional_arguments_can_be_given_as_options(by_place: str, by_name: st
 def test_options_are_validated_like_their_positional_forms(
     typed: str, says: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """What is missing, too much or no choice is said."""
     with pytest.raises(SystemExit):
         parser().parse_args(typed.split())
     assert says in capsys.readouterr().err
 
 
 def test_a_tilde_is_expanded_in_options(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The shell leaves `--data=~/x` as it is."""
+    """The shell does not expand `--data=~/x`."""
     monkeypatch.setenv("HOME", str(tmp_path))
     assert made(run("config", "show", "--json", where=Path("~/x")))["data"] == str(tmp_path / "x")
 
@@ -143,7 +137,6 @@ def test_a_tilde_is_expanded_in_options(run: Run, tmp_path: Path, monkeypatch: p
 def test_a_terminal_without_utf_8_gets_replacement_characters_but_json_stays_utf_8(
     as_json: bool, printed: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """JSON is UTF-8 whatever the terminal is: a program reads it."""
     raw = type("Terminal", (io.BytesIO,), {"isatty": lambda _: True})()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(raw, "cp1252"))
     configure_streams(as_json=as_json)

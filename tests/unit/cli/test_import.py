@@ -1,4 +1,4 @@
-"""`mnemolog import`: chats and memories from elsewhere, as often as they are exported."""
+"""`mnemolog import` loads chats and memories from other systems, and can be repeated."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the model be one that loads at once, and no server be named."""
+    """Use a model that loads instantly, and no server."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.delenv("MNEMOLOG_URL", raising=False)
 
@@ -23,7 +23,6 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_importing_a_longer_export_adds_only_the_new_messages(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Times are kept, nothing is doubled, and `--dry-run` says it first and leaves not even a folder."""
     file, data = tmp_path / "chat.jsonl", tmp_path / "data"
     said = [{"role": "user", "content": "hi", "created_at": f"2024-05-01T08:00:0{n}Z"} for n in range(3)]
 
@@ -48,7 +47,6 @@ def test_importing_a_longer_export_adds_only_the_new_messages(
 def test_a_second_import_updates_changed_memories_without_duplicates(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One that says something else now is replaced, with its history."""
     file, data = tmp_path / "mem0.json", tmp_path / "data"
     for text, new in (("likes tea", 2), ("likes coffee", 1), ("likes coffee", 0)):
         rows = [{"id": "1", "memory": text, "user_id": "ann"}, {"id": "2", "memory": "is tall", "user_id": "bob"}]
@@ -72,7 +70,6 @@ def test_a_second_import_updates_changed_memories_without_duplicates(
 def test_guarantee_10_what_cannot_be_read_is_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str | None, options: tuple[str, ...], named: str
 ) -> None:
-    """And nothing is written."""
     file = tmp_path / "x.jsonl"
     if text is not None:
         file.write_text(text, "utf-8")

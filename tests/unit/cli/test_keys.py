@@ -1,4 +1,4 @@
-"""`mnemolog keys`, and a data folder whose tenant must sign: everything of the service's own still works there."""
+"""`mnemolog keys`, and the service's own commands in a folder whose tenant requires signatures."""
 
 from __future__ import annotations
 
@@ -39,14 +39,13 @@ DAY = 86_400_000_000
 
 @pytest.fixture
 def signed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the tenant acme sign."""
+    """Require signatures for the tenant acme."""
     monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
     monkeypatch.setenv("MNEMOLOG_AUTHORITY_KEY", SEED)
     monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "acme")
 
 
 def key(run: Run, tenant: str = "acme", actor: str = "agent/a", *options: str) -> dict[str, Any]:
-    """Make a key."""
     return made(run("keys", "create", "--tenant", tenant, "--actor", actor, "--json", *options))
 
 
@@ -63,7 +62,6 @@ def published(run: Run, folder: Path, content: str, *options: str) -> dict[str, 
 def test_a_new_authority_key_is_printed_and_not_stored(
     run: Run, data: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Both settings are printed, the second is the public half of the first."""
     assert main(["keys", "authority"]) == 0
     lines = dict(line.split("=") for line in capsys.readouterr().out.splitlines())
     assert lines["MNEMOLOG_AUTHORITIES"] == SigningKey(bytes.fromhex(lines["MNEMOLOG_AUTHORITY_KEY"])).public
@@ -73,7 +71,6 @@ def test_a_new_authority_key_is_printed_and_not_stored(
 
 @pytest.mark.usefixtures("signed")
 def test_a_key_is_printed_once_with_an_expiring_grant(run: Run, data: Path) -> None:
-    """Its public key is a fact, the key itself is nowhere; it is listed until it is revoked."""
     before = now()
     one = key(run, "acme", "agent/a", "--url", "http://m:1")
     assert one.keys() == {"id", "tenant", "actor", "key", "grant", "url"}
@@ -94,7 +91,6 @@ def test_a_key_is_printed_once_with_an_expiring_grant(run: Run, data: Path) -> N
 
 @pytest.mark.usefixtures("signed")
 def test_no_key_is_created_for_an_internal_actor(run: Run) -> None:
-    """The sentence says which actors are taken, and no grant is printed."""
     said = run("keys", "create", "--tenant", "acme", "--actor", "operator/cli")
     assert (said.code, said.out) == (1, "")
     assert "operator/" in said.err
@@ -104,7 +100,6 @@ def test_no_key_is_created_for_an_internal_actor(run: Run) -> None:
 def test_guarantee_8_a_tenant_that_requires_signatures_accepts_only_signed_commands(
     run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """An unsigned record is refused; what the operator, a key, retention and the eraser say is not; all is verified."""
     assert published(run, tmp_path, "one")["accepted"] == 1, "the operator signs by the settings"
     file = tmp_path / "key.json"
     file.write_text(json.dumps(key(run)))
@@ -129,7 +124,10 @@ def test_guarantee_8_a_tenant_that_requires_signatures_accepts_only_signed_comma
 def test_an_audit_applies_the_former_list_of_signing_tenants(
     run: Run, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    """What was accepted before anybody signed is decided again; what was refused then, by the rules that are named."""
+    """Commands accepted before signing was required still verify.
+
+    Rejected commands are checked under the former rules.
+    """
     bring(data, add_memory("before"))
     assert run("tokens", "create", "--tenant", "acme", "--user", "ann").code == 0
     before = facts(data)[0].headers["ce_subject"]
@@ -154,7 +152,6 @@ def test_an_audit_applies_the_former_list_of_signing_tenants(
 
 @pytest.mark.usefixtures("signed")
 def test_a_key_can_sign_only_for_its_own_tenant(run: Run, tmp_path: Path) -> None:
-    """The command line says so before anything is sent."""
     file = tmp_path / "key.json"
     file.write_text(json.dumps(key(run, "other")))
     said = run("publish", str(file), "--tenant", "acme", "--signing", str(file), "--json")
@@ -162,7 +159,6 @@ def test_a_key_can_sign_only_for_its_own_tenant(run: Run, tmp_path: Path) -> Non
 
 
 def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A server refuses to start, a command that writes is refused, one that reads is not."""
     monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
     monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "*")
     for command in (("serve", "--port", "0"), ("tokens", "create", "--tenant", "acme", "--user", "ann")):
@@ -174,7 +170,7 @@ def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, m
 
 
 def test_a_process_signs_its_own_grants_and_renews_them_at_half_time() -> None:
-    """For each tenant and actor, anew at half of the time; who need not sign is not signed for, and all of it holds."""
+    """There is one grant per tenant and actor. Tenants that need no signatures get none."""
     clock = [NOON]
     settings = Settings(signed_tenants="acme", authorities=AUTHORITY.public, authority_key=SEED, grant_hours=2)
     signatory = Signatory(settings, lambda: clock[0])
@@ -199,7 +195,7 @@ def test_a_tenants_key_with_the_operators_id_is_limited_like_any_other() -> None
 
 
 def test_an_untrusted_authority_key_is_a_configuration_error() -> None:
-    """The key's public half must be among those that count, or every command would be refused."""
+    """Unless its public key is trusted, every command would be rejected."""
     settings = Settings(authorities=OTHER_AUTHORITY.public, authority_key=SEED)
     with pytest.raises(BadConfiguration, match=f"its public key is {AUTHORITY.public}"):
         Signatory(settings)

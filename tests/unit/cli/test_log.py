@@ -1,4 +1,4 @@
-"""`mnemolog log show`: a stream by its name or id, the newest facts, and what erasure leaves of them."""
+"""`mnemolog log show`: selecting a stream by name or id, the newest facts, and erased facts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_a_stream_can_be_selected_by_its_id_alone(run: Run, data: Path) -> None:
-    """Whole name or id give the same facts, oldest first; an unknown one is 1, an empty log is no failure."""
     begin(data)
     assert run("log", "show") == (0, "", "the log is empty\n")
     bring(data, add_memory("likes tea"))
@@ -39,9 +38,8 @@ def test_a_stream_can_be_selected_by_its_id_alone(run: Run, data: Path) -> None:
 
 
 def test_the_newest_facts_are_shown_oldest_first(run: Run) -> None:
-    """As many as asked for, and no control records between them."""
     ids = [made(run("clients", "create", "--tenant", "acme", "--json"))["id"] for _ in range(3)]
-    run("clients", "create", "--tenant", "acme", "--id", ids[0])  # refused: leaves a control record
+    run("clients", "create", "--tenant", "acme", "--id", ids[0])  # rejected, which leaves a control record
     lines = run("log", "show", "--last", "2").out.splitlines()
     assert [identifier in line for identifier, line in zip(ids[1:], lines, strict=True)] == [True, True]
     assert len(run("log", "show").out.splitlines()) == 3
@@ -69,7 +67,6 @@ def test_following_shows_what_was_written_while_the_first_facts_were_printed(run
 
 
 def test_the_newest_facts_are_found_even_if_they_need_several_reads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also where one read does not return all that lies between."""
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", 1)
     ids = [made(run("clients", "create", "--tenant", "acme", "--json"))["id"] for _ in range(3)]
     lines = run("log", "show", "--last", "2").out.splitlines()
@@ -77,7 +74,6 @@ def test_the_newest_facts_are_found_even_if_they_need_several_reads(run: Run, mo
 
 
 def test_erased_facts_are_shown_as_erased(run: Run, data: Path) -> None:
-    """Nothing of the text is left: the stream holds one `erased`, the log a null record a fact."""
     bring(data, add_memory("a secret text"))
     run("clients", "create", "--tenant", "acme")
     memory = facts(data)[0].headers["ce_subject"]

@@ -32,7 +32,6 @@ pytestmark = pytest.mark.unit
     ],
 )
 def test_a_wrong_command_line_exits_with_2(arguments: tuple[str, ...], says: str, run: Run, data: Path) -> None:
-    """It says what is wrong, on stderr only, and nothing is written to the log."""
     said = run(*arguments)
     assert (said.code, said.out) == (2, "")
     assert says in said.err
@@ -40,7 +39,7 @@ def test_a_wrong_command_line_exits_with_2(arguments: tuple[str, ...], says: str
 
 
 def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever the command is: a setting that does nothing would be a trap."""
+    """This applies to every command, because a silently ignored setting would mislead the user."""
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     said = run("clients", "list")
     assert (said.code, said.out) == (2, "")
@@ -58,7 +57,6 @@ def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPa
     ],
 )
 def test_a_setting_of_the_wrong_type_exits_with_2(line: str, must: str, run: Run, tmp_path: Path) -> None:
-    """It is not bent into the setting's type, but named, with the file that it stands in."""
     file = tmp_path / "mnemolog.toml"
     file.write_text(line)
     said = run("config", "show", "--config", str(file))
@@ -68,7 +66,6 @@ def test_a_setting_of_the_wrong_type_exits_with_2(line: str, must: str, run: Run
 
 @pytest.mark.parametrize("command", [("clients", "list"), ("log", "show"), ("clients", "create", "--tenant", "acme")])
 def test_an_unusable_folder_exits_with_1(command: tuple[str, ...], run: Run, tmp_path: Path) -> None:
-    """A file in its place, or foreign bytes in its database's: one sentence that names it."""
     (tmp_path / "file").write_text("no folder")
     (tmp_path / "foreign").mkdir()
     (tmp_path / "foreign" / "mnemolog.db").write_bytes(b"these are no pages of SQLite" * 99)
@@ -88,7 +85,6 @@ def test_an_unusable_folder_exits_with_1(command: tuple[str, ...], run: Run, tmp
     ],
 )
 def test_a_server_that_cannot_listen_says_which_option_is_wrong(host: str, says: str, run: Run) -> None:
-    """A name that nobody knows, an address of another machine, a port that is taken."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         said = run("serve", "--host", host, "--port", str(taken.getsockname()[1]))
     assert (said.code, said.out) == (1, "")
@@ -114,7 +110,7 @@ def test_a_server_that_cannot_listen_says_which_option_is_wrong(host: str, says:
     ],
 )
 def test_a_mistyped_folder_exits_with_1_and_is_not_created(command: str, run: Run, data: Path) -> None:
-    """What reads, revokes or erases needs a log; a new and empty one would look like success."""
+    """Commands that read, revoke or erase need an existing log. With a new, empty log they would appear to succeed."""
     said = run(*command.split())
     assert (said.code, said.out) == (1, "")
     assert f"there is no mnemolog.db in {data}; specify the data folder with --data" in said.err
@@ -122,7 +118,6 @@ def test_a_mistyped_folder_exits_with_1_and_is_not_created(command: str, run: Ru
 
 
 def test_help_and_version_exit_with_0(run: Run) -> None:
-    """They print what was asked for, and do nothing else."""
     assert run("--version").out.startswith("mnemolog ")
     for command in ((), ("clients",), ("clients", "create"), ("log", "show"), ("serve",)):
         said = run(*command, "--help")
@@ -131,7 +126,6 @@ def test_help_and_version_exit_with_0(run: Run) -> None:
 
 
 def test_config_show_prints_the_effective_settings(run: Run, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Variables and options are in it already, in both forms."""
     monkeypatch.setenv("MNEMOLOG_PORT", "1234")
     told = made(run("config", "show", "--json"))
     assert (told["port"], told["data"]) == (1234, str(data))

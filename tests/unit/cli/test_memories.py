@@ -1,4 +1,4 @@
-"""`mnemolog add`, `search`, `list` and `context`: what the shell adds to the client."""
+"""The behaviour that `mnemolog add`, `search`, `list` and `context` add to the client."""
 
 import json
 

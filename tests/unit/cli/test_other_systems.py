@@ -1,4 +1,4 @@
-"""Commands and folders under the conditions of Windows and macOS, which are simulated where they do not hold."""
+"""Commands and folders under Windows and macOS conditions, which are simulated on other systems."""
 
 import http.client
 import json
@@ -69,7 +69,7 @@ def test_every_folder_with_data_is_private_without_a_umask(monkeypatch):
 
 
 def test_a_holder_serves_guests_even_if_a_killed_holders_channel_cannot_be_deleted(monkeypatch):
-    """Windows deletes no file that a waiting guest is reading."""
+    """Windows cannot delete a file that a waiting guest is reading."""
     run_python("import os, mnemolog; memory = mnemolog.Memory('memory'); memory.add('tea', user='ann'); os._exit(0)")
     assert Path("memory/channel/address.json").exists()
     with monkeypatch.context() as patch:

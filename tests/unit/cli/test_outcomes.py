@@ -1,4 +1,4 @@
-"""`mnemolog outcomes tail` shows what a rejection quotes as text."""
+"""`mnemolog outcomes tail` escapes the text quoted in a rejection."""
 
 import json
 from types import SimpleNamespace

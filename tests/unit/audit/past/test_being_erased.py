@@ -1,6 +1,6 @@
-"""Guarantee 7 for audits: from the answer of an erasure on, no question about the past gives what it hides.
+"""Guarantee 7 for audits: once an erasure is acknowledged, no query about the past returns the data.
 
-The log here has no eraser, so it stays as it is between that answer and the first range.
+No eraser runs in these tests, so the hidden data stays in the log.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def _small_limit(monkeypatch):
 
 
 def owner(line: Pipeline) -> dict[str, str]:
-    """Erase all that an agent keeps of somebody."""
+    """Erase all of a user's data with one agent."""
     first = line.say(add_memory(f"{SECRET} 0"))
     for n in range(20):
         line.say(add_memory(f"{SECRET} {n}"))
@@ -50,7 +50,7 @@ def owner(line: Pipeline) -> dict[str, str]:
 
 
 def memory(line: Pipeline) -> dict[str, str]:
-    """Erase a memory of more facts than one command takes."""
+    """Erase a memory that has more facts than one command can erase."""
     identifier = line.say(add_memory(SECRET))
     for n in range(LIMIT + 1):
         line.say(update_memory(identifier, content=f"{SECRET} {n}"))
@@ -59,7 +59,7 @@ def memory(line: Pipeline) -> dict[str, str]:
 
 
 def session(line: Pipeline) -> dict[str, str]:
-    """Erase a long session of a space that stays."""
+    """Erase a long session, but not its space."""
     space = line.say(create_space())
     identifier = line.say(create_session(space, description=SECRET))
     for _ in range(6):
@@ -80,7 +80,7 @@ def space(line: Pipeline) -> dict[str, str]:
 @pytest.mark.parametrize("erased", [owner, memory, session, space])
 @pytest.mark.parametrize("ranges", [0, 1])
 def test_guarantee_7_what_is_being_erased_is_hidden_from_audits(erased: Any, ranges: int) -> None:
-    """By every route, as of every moment: with nothing taken yet, and with the first facts taken."""
+    """Checks every route, both before the eraser starts and after it has erased the first facts."""
     line = Pipeline()
     kept = line.say(add_memory("likes tea", invoker="bob"))
     asked = erased(line)
@@ -104,7 +104,6 @@ def test_guarantee_7_what_is_being_erased_is_hidden_from_audits(erased: Any, ran
 
 @pytest.mark.parametrize("erased", [owner, memory, session, space])
 def test_guarantee_7_a_filtered_export_omits_data_that_is_being_erased(erased: Any, tmp_path: Path) -> None:
-    """While nothing is taken from the log yet; what others have is exported."""
     line = Pipeline()
     line.say(add_memory("likes tea", invoker="bob"))
     erased(line)

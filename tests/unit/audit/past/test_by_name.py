@@ -1,4 +1,4 @@
-"""The replay of one session or conversation reads what it contains, and lists only the erasures that may be its own."""
+"""Replaying a session or conversation reads only its own facts, and lists only erasures that could belong to it."""
 
 import asyncio
 from contextlib import nullcontext
@@ -50,7 +50,7 @@ class BusyUser(Pipeline):
         return records
 
     def replay(self, how, time, session=None, conversation=None):
-        """Return the state as `memory.replay` finds it, or the command with or without views."""
+        """Replay the state through `memory.replay`, or through the command with or without views."""
         self.project()
         self.log.facts = self.facts_counted
         store = None if how == "command without views" else self.store
@@ -90,7 +90,7 @@ def test_an_unknown_name_is_answered_without_a_scan():
 
 @pytest.mark.parametrize("how", ["call", "command", "command without views"])
 def test_a_name_that_was_erased_and_used_again_shows_the_erasure(how, monkeypatch):
-    monkeypatch.setattr(user_slots, "MAX_FACTS", 10)  # The user has more, but the limit is for the answer.
+    monkeypatch.setattr(user_slots, "MAX_FACTS", 10)  # The user has more facts, but only those in the answer count.
     user = BusyUser(2)
     user.add_session("other", 2)
 

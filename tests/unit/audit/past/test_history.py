@@ -1,4 +1,4 @@
-"""History: what happened to a stream, by whom and when, told as differences; erased facts as such."""
+"""A stream's history shows what changed, who changed it and when, and marks erased facts."""
 
 from __future__ import annotations
 
@@ -35,13 +35,12 @@ pytestmark = pytest.mark.unit
 
 
 def compacted(story: Story) -> list[FactRecord]:
-    """Return the story's records without those that an `Erased` has taken."""
+    """Return the story's records, without the erased ones."""
     gone = {(fact.stream, took.version) for fact, _ in story.log for took in getattr(fact.payload, "took", ())}
     return [record for fact, record in story.log if (fact.stream, fact.version) not in gone]
 
 
 def test_an_update_is_shown_as_a_diff() -> None:
-    """The field, what it was, what it is; what stayed the same is not repeated."""
     story = given(add_memory("likes tea", metadata={"a": 1, "b": {"c": 2}}))
     memory = story.id("memory")
     story.when(update_memory(memory, content="likes coffee", metadata={"a": 1, "b": {"c": 3}}), by="client/other")
@@ -56,7 +55,6 @@ def test_an_update_is_shown_as_a_diff() -> None:
 
 
 def test_a_key_dropped_by_replacing_the_metadata_is_shown_as_removed() -> None:
-    """Metadata is replaced whole: what it holds no more has gone."""
     story = given(add_memory(metadata={"a": 1, "b": 2}))
     story.when(update_memory(story.id("memory"), metadata={"a": 1}))
     entry = history([record for _, record in story.log])[1]
@@ -64,7 +62,6 @@ def test_a_key_dropped_by_replacing_the_metadata_is_shown_as_removed() -> None:
 
 
 def test_each_event_of_a_session_is_diffed_against_its_own_history() -> None:
-    """An event's update is compared with that event, and its deletion says which one."""
     story = given(create_space(), lambda s: create_session(s.id("space")))
     space, session = story.id("space"), story.id("session")
     story.when(append_events(space, session)).when(append_events(space, session))
@@ -75,7 +72,6 @@ def test_each_event_of_a_session_is_diffed_against_its_own_history() -> None:
 
 
 def test_an_erased_fact_shows_who_erased_it_and_when() -> None:
-    """Text and metadata are gone; version, subject and, within the window, time and command are not."""
     story = given(add_memory("a secret"))
     memory = story.id("memory")
     story.when(delete_memory(memory), by="client/eraser")
@@ -90,7 +86,6 @@ def test_an_erased_fact_shows_who_erased_it_and_when() -> None:
 
 
 def test_an_erased_event_keeps_its_place_in_the_history() -> None:
-    """Between the entries before and after it, in the order in which all happened."""
     story = given(create_space(), lambda s: create_session(s.id("space")))
     space, session = story.id("space"), story.id("session")
     story.when(append_events(space, session)).when(append_events(space, session))
@@ -107,7 +102,7 @@ def test_an_erased_event_keeps_its_place_in_the_history() -> None:
 
 
 def test_each_credential_is_diffed_only_against_its_own_history() -> None:
-    """All of a tenant share one stream; no hash of a secret is shown."""
+    """A tenant's credentials share one stream. Hashes of secrets are never shown."""
     story = given(create_client("a"), create_client("b", admin=False), revoke_client("a"), create_client("a"))
     entries = history([record for _, record in story.log])
     assert [c.field for c in entries[1].changes] == ["client", "admin"]
@@ -133,7 +128,6 @@ def test_an_owners_history_has_only_that_owners_streams() -> None:
 
 
 def test_a_change_to_a_long_text_shows_only_the_part_that_differs() -> None:
-    """A line a change, however long the text."""
     long = "word " * 100
     story = given(add_memory(long + "tea" + long))
     story.when(update_memory(story.id("memory"), content=long + "milk" + long))

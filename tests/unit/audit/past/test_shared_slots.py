@@ -1,4 +1,4 @@
-"""The audit of a user with one agent has nothing of the other streams that share their slot."""
+"""Auditing one user and agent shows nothing from other streams in the same slot."""
 
 import asyncio
 from itertools import count

@@ -1,4 +1,4 @@
-"""The state as it was: at any moment of a random past it is what the views were then; what was erased since is told."""
+"""Replaying to any moment gives the state that the views had then, and reports what was erased since."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.unit
 
 
 def then(line: Pipeline, about: AuditSubject, moment: Moment) -> PastState:
-    """Replay what a pipeline's log says."""
+    """Replay the pipeline's log up to a moment."""
     return asyncio.run(replay_state(line.log, about, ReplayPlan(line.partitions, moment, project)))
 
 
@@ -102,12 +102,10 @@ class _Cut:
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_the_state_at_a_position_equals_the_views_at_that_time(seed: int) -> None:
-    """For every tenant, at moments all over a random past."""
     asyncio.run(_at_every_moment(seed))
 
 
 def test_the_state_before_an_update_has_the_old_text() -> None:
-    """By time and by position: the moment itself belongs to it."""
     line = Pipeline()
     memory = line.say(add_memory("likes tea"))
     line.say(update_memory(memory, content="likes coffee"))
@@ -142,7 +140,6 @@ def test_guarantee_7_what_was_erased_since_is_reported_as_erased() -> None:
 
 
 def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
-    """One `Erased` takes several; asked about one of them, it alone is told of, still there or not."""
     line = Pipeline()
     line.say(add_message("first"))
     second = line.say(add_message("second")).removeprefix("message/")
@@ -157,14 +154,13 @@ def test_guarantee_7_a_message_erased_with_others_is_reported_alone() -> None:
 
 
 def test_a_position_is_rejected_if_the_tenant_spans_several_partitions() -> None:
-    """Where a tenant lies on several, a position says nothing of the others."""
     told = asyncio.run(Told(1, partitions=2).more(2))
     with pytest.raises(InvalidQuestion, match="specify a time"):
         asyncio.run(replay_state(told.log, AuditSubject(tenant="acme"), ReplayPlan(2, Moment.parse("0:1"), project)))
 
 
 def test_an_erased_event_near_the_position_is_marked_as_uncertain() -> None:
-    """By position, with nothing left around it, an erased event may have been there or not."""
+    """With no neighbouring facts left, it is unknown whether the event existed at that position."""
     line = Pipeline()
     space = line.say(create_space())
     session = line.say(create_session(space))
@@ -180,7 +176,6 @@ def test_an_erased_event_near_the_position_is_marked_as_uncertain() -> None:
 
 
 def test_the_sessions_of_a_deleted_space_are_not_shown() -> None:
-    """Its sessions could not be read any more."""
     line = Pipeline()
     space = line.say(create_space())
     line.say(append_events(space, line.say(create_session(space))))

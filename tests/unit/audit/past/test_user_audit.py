@@ -1,4 +1,4 @@
-"""The audit of a user has what the user's own export has, and nothing of anybody else."""
+"""A user's audit contains the same data as their export, and no other user's data."""
 
 import asyncio
 import os
@@ -36,7 +36,7 @@ LATER = "2100-01-01"
 
 
 class Shop(Pipeline):
-    """Ann's data in each place where a user can have some, beside that of others. Each text is `w-` and a word."""
+    """Data of Ann's in every possible place, mixed with other users' data. Each text starts with `w-`."""
 
     def __init__(self, partitions=4):
         super().__init__(partitions)

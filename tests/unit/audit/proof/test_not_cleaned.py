@@ -1,4 +1,4 @@
-"""What is erased in the log and not yet cleaned out of its files is counted, with the age of the oldest."""
+"""Erased values that are still in the log's files are counted, and the age of the oldest is reported."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_erased_values_are_counted_until_compaction_removes_them() -> None:
-    """All facts of an entry; since the first erasure whose values are left; nothing once the log is compacted."""
     line = Pipeline(1)
     assert asyncio.run(find_uncleaned(line.log, 0)) == NotCleaned(0, None)
     first, second, stays = (line.say(add_memory(text)) for text in ("a", "b", "c"))

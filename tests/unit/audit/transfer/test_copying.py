@@ -1,4 +1,4 @@
-"""Moving a log to another number of partitions: the same facts, heads and state, and nothing left behind unnoticed."""
+"""Moving a log to a different number of partitions preserves its facts, heads and state."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def fresh(partitions: int) -> MemoryLog:
 
 
 async def facts(log: MemoryLog, partitions: int) -> dict[str, bytes]:
-    """Return every fact that is there, erased ones left out."""
+    """Return all facts that are not erased."""
     found: dict[str, bytes | None] = {}
     for partition in range(partitions):
         async for page in pages(log, partition):
@@ -41,7 +41,7 @@ async def facts(log: MemoryLog, partitions: int) -> dict[str, bytes]:
 
 
 async def heads(log: MemoryLog, partitions: int) -> dict[int, tuple[int, bytes]]:
-    """Return the head of every slot of a sound log."""
+    """Verify the log, and return the head of every slot."""
     found, all_heads = Differences(), dict[int, tuple[int, bytes]]()
     for partition in range(partitions):
         walk = ChainCheck(partition, partitions, found)
@@ -55,7 +55,6 @@ async def heads(log: MemoryLog, partitions: int) -> dict[int, tuple[int, bytes]]
 
 @pytest.mark.parametrize(("seed", "partitions"), [(1, 8), (2, 2), (3, 1), (4, 64), (5, 4)])
 def test_moving_a_log_preserves_its_facts_and_heads(seed: int, partitions: int) -> None:
-    """There and back: the facts, byte for byte, and the heads; each number of partitions goes on deciding."""
 
     async def story() -> None:
         told = await Told(seed).more(60)
@@ -84,7 +83,7 @@ def test_moving_a_log_preserves_its_facts_and_heads(seed: int, partitions: int) 
 
 @pytest.mark.parametrize("nulls", [False, True])
 def test_a_compacted_log_is_moved_completely(nulls: bool) -> None:
-    """Of what is erased nothing is left to move: it is not counted, whether its null records are still there or not."""
+    """Erased facts are not counted, whether or not their tombstones are still in the log."""
 
     async def story() -> None:
         told = await Told(6).more(60)
@@ -98,12 +97,11 @@ def test_a_compacted_log_is_moved_completely(nulls: bool) -> None:
 
 
 class Failing(MemoryLog):
-    """A log that fails in the middle of whatever is written to it."""
+    """A log whose commits start to fail after the first few."""
 
     left = 3
 
     async def commit(self, partition: int, transaction: Transaction) -> int:
-        """Commit, while there are any left."""
         if self.left == 0:
             message = "the network is away"
             raise Unavailable(message)
@@ -112,7 +110,7 @@ class Failing(MemoryLog):
 
 
 def test_an_interrupted_move_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever had been written before is left out, and whatever else is there is refused."""
+    """Facts that were already copied are skipped. A target that contains other facts is refused."""
     monkeypatch.setattr(copying, "_BATCH_RECORDS", 5)
 
     async def story() -> None:
@@ -138,19 +136,17 @@ def test_an_interrupted_move_can_be_resumed(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 class Used(MemoryLog):
-    """A new log behind whose making somebody says something to the old one."""
+    """A target log that appends a command to the source log during each commit."""
 
     old: MemoryLog
 
     async def commit(self, partition: int, transaction: Transaction) -> int:
-        """Commit, and let the other come in between."""
         said = envelope(add_memory("too late"))
         await self.old.append(partition_of(said.slot, 4), [encode_command(said)])
         return await super().commit(partition, transaction)
 
 
 def test_a_log_with_unprocessed_commands_is_not_moved() -> None:
-    """A command that is not decided, before or meanwhile, ends the move."""
 
     async def story() -> None:
         told = await Told(9).more(20)

@@ -1,4 +1,4 @@
-"""Export and import: the same bytes, heads and decisions, with any number of partitions, epoch after epoch."""
+"""Export and import preserve bytes, heads and decisions, across partition counts and epochs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.unit
 
 @asynccontextmanager
 async def empty(partitions: int, folder: Path) -> AsyncIterator[Any]:
-    """Open an empty log: the embedded one for one partition, one in memory for several."""
+    """Open an empty log: SQLite for one partition, or in memory for several."""
     clock = count(NOON + 1_000_000_000, 1_000)
     if partitions > 1:
         yield MemoryLog(lambda: next(clock), partitions=partitions, marker=lambda: 1)
@@ -45,13 +45,12 @@ async def empty(partitions: int, folder: Path) -> AsyncIterator[Any]:
 
 
 async def exported(log: Log, partitions: int, folder: Path) -> ExportManifest:
-    """Export all of a log."""
-    folder.mkdir()  # noqa: ASYNC240 -- a test has no other to hold up
+    folder.mkdir()  # noqa: ASYNC240 -- no other task is running
     return await export(log, partitions, folder, ExportManifest("now", {}))
 
 
 async def sound(log: Log, partitions: int) -> list[PartitionReport]:
-    """Verify every partition, and expect nothing wrong."""
+    """Assert that every partition verifies."""
     check = Check(partitions, lambda: State(MemorySnapshot(KEY)), project, candidates(Rules()))
     results = [(await verify_partition(log, partition, check))[0] for partition in range(partitions)]
     assert [text for one in results for text in one.found.said] == []
@@ -60,7 +59,6 @@ async def sound(log: Log, partitions: int) -> list[PartitionReport]:
 
 @pytest.mark.parametrize(("here", "there"), [(1, 4), (4, 1), (4, 2), (2, 8)])
 def test_an_imported_log_equals_the_original_and_accepts_new_commands(tmp_path: Path, here: int, there: int) -> None:
-    """Bytes, heads; the new log is sound, takes new commands in a new epoch, and goes round once more."""
 
     async def told() -> None:
         told = await Told(here, here).more(150)
@@ -83,7 +81,7 @@ def test_an_imported_log_equals_the_original_and_accepts_new_commands(tmp_path: 
 
 
 async def more(told: Told, log: Any, partitions: int) -> int:
-    """Let the same clients go on, on the new log; return how many facts came of that."""
+    """Send more commands from the same clients to the new log, and return the number of new facts."""
     nodes = [SequencerLoop(log, lambda: MemorySnapshot(KEY), Rules(), p, partitions) for p in range(partitions)]
     for node in nodes:
         await node.start()
@@ -108,7 +106,6 @@ class Dying:
         return getattr(self._log, name)
 
     async def commit(self, partition: int, transaction: Any) -> int:
-        """Commit, as long as it lives."""
         self._left -= 1
         if self._left < 0:
             raise Fenced
@@ -116,7 +113,7 @@ class Dying:
 
 
 def test_an_interrupted_import_can_be_resumed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whenever it died; until it is complete no sequencer starts on it, afterwards it is complete."""
+    """No sequencer may start on the log until the import is complete."""
     monkeypatch.setattr("mnemolog.audit.transfer.copying._BATCH_RECORDS", 7)
 
     async def told() -> None:
@@ -138,7 +135,6 @@ def test_an_interrupted_import_can_be_resumed(tmp_path: Path, monkeypatch: pytes
 
 
 def test_an_import_into_a_log_that_is_not_empty_is_rejected(tmp_path: Path) -> None:
-    """Facts or commands of its own, or another export's."""
 
     async def told() -> None:
         await exported((await Told(6, 1).more(40)).log, 1, tmp_path / "a")
@@ -155,7 +151,7 @@ def test_an_import_into_a_log_that_is_not_empty_is_rejected(tmp_path: Path) -> N
 
 
 def test_a_tampered_or_filtered_export_is_not_imported(tmp_path: Path) -> None:
-    """A changed line is refused by the manifest, and with a manifest that fits by the chains; a part is no instance."""
+    """The manifest detects a changed line. If the manifest was changed to match, the chains detect it."""
 
     async def told() -> None:
         dice = random.Random(1)

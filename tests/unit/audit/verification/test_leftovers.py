@@ -1,4 +1,4 @@
-"""`audit verify` reports data that a finished erasure has left, also where no decision can be made again."""
+"""`audit verify` reports data left behind by a finished erasure, even if its command cannot be decided again."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def forget_ann(pipeline):
 
 
 def overlook(pipeline, command):
-    """Have a command decided, and make the sequencer's state miss whose its records are."""
+    """Decide a command, but make the sequencer forget who owns its records."""
     state = pipeline.sequencings[0].state
     state.save()
     identifier = pipeline.say(command)
@@ -72,7 +72,7 @@ def test_guarantee_7_data_missed_by_an_owners_erasure_is_reported_until_it_is_er
 
 
 def test_guarantee_7_a_session_missed_by_a_spaces_erasure_is_reported():
-    """The sequencer took the space for empty."""
+    """The sequencer believed that the space was empty."""
     pipeline = Pipeline()
     space = pipeline.say(create_space())
     session = overlook(pipeline, create_session(space))

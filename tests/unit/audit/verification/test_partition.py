@@ -1,4 +1,4 @@
-"""Verification beside a server at work: what is written and erased meanwhile is no difference."""
+"""Writes and erasures by a running server are not reported as differences."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ pytestmark = pytest.mark.unit
 
 @pytest.mark.parametrize("erasing", [False, True])
 def test_concurrent_writes_and_erasures_are_not_reported_as_differences(tmp_path: Path, erasing: bool) -> None:
-    """Facts that are written, and facts that are erased, between the walk, the decisions and the views."""
 
     async def told() -> None:
         folder = Folder(tmp_path / "m.db")
@@ -56,7 +55,6 @@ def test_concurrent_writes_and_erasures_are_not_reported_as_differences(tmp_path
 def test_saving_the_state_during_verification_changes_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever is still in memory, and whatever in the snapshot, when a command is decided again."""
     path = tmp_path / "m.db"
     scenes.make(path, 12, 600)
     whole, _ = scenes.verify(path)

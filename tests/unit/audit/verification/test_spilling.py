@@ -1,4 +1,4 @@
-"""A verification finds the same when nearly all of its state is in temporary files."""
+"""Verification gives the same results when nearly all of its state is in temporary files."""
 
 import sqlite3
 from contextlib import closing

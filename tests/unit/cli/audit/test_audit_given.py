@@ -1,4 +1,4 @@
-"""`mnemolog audit given`: a message, and its sources with the texts that they had."""
+"""`mnemolog audit given` prints a message and the original texts of its sources."""
 
 import json
 

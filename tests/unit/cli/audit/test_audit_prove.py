@@ -1,4 +1,4 @@
-"""`mnemolog audit prove-erasure` proves that nothing is left of what was asked about, whatever else is erased."""
+"""`mnemolog audit prove-erasure` proves the erasure of the requested item, regardless of other erasures."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Prove = Callable[..., Said]
 
 @pytest.fixture
 def prove(run: Run, tmp_path: Path) -> Prove:
-    """Return what asks for a receipt; whoever gets one has it checked, and both must say the same."""
+    """Provide a function that requests a receipt, and asserts that the verifier agrees with the result."""
     key, file = tmp_path / "audit.key", tmp_path / "receipt.json"
     key.write_text(SEED)
 
@@ -45,12 +45,12 @@ def prove(run: Run, tmp_path: Path) -> Prove:
 
 
 def subjects(data: Path) -> list[str]:
-    """Return what the folder's facts are about."""
+    """Return the subjects of the folder's facts."""
     return [record.headers["ce_subject"] for record in facts(data) if record.value and "ce_subject" in record.headers]
 
 
 def test_guarantee_7_no_erasure_is_proved_for_a_message_that_still_exists(run: Run, data: Path, prove: Prove) -> None:
-    """Whatever was erased of its group; nor is the group, which has the id of its first message."""
+    """The same applies to its group, which shares the id of its first message."""
     for text in ("hello", "my PIN is 4711"):
         bring(data, add_message(text))
         run("clients", "create", "--tenant", "acme")
@@ -69,7 +69,6 @@ def test_guarantee_7_no_erasure_is_proved_for_a_message_that_still_exists(run: R
 def test_guarantee_7_an_events_erasure_can_be_proved_while_its_session_remains(
     run: Run, data: Path, prove: Prove
 ) -> None:
-    """A session is gone when all of it is; of one that goes on, an event can be proved by its number."""
 
     def say(*commands: Command) -> str:
         for command in commands:

@@ -1,4 +1,4 @@
-"""`mnemolog audit replay`: in words and as JSON Lines, at a time or a position."""
+"""`mnemolog audit replay`, as text or JSON Lines, as of a time or a position."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> None:
-    """Before a change and after it; erased, it says so at both."""
     bring(data, add_memory("likes tea"))
     run("clients", "create", "--tenant", "acme")
     memory = facts(data)[0].headers["ce_subject"]
@@ -37,7 +36,6 @@ def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> No
 
 
 def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: Path, tmp_path: Path) -> None:
-    """In `replay`, `show` and `export`."""
     bring(data, add_memory("oolong", invoker="cal", agent="shop"))
     bring(data, add_message("invoice", invoker="cal", agent="billing"))
     bring(data, add_memory("Sundays", invoker="dan", agent="shop"))
@@ -60,7 +58,6 @@ def test_a_user_is_audited_with_all_agents_unless_one_is_named(run: Run, data: P
 
 
 def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None:
-    """What is none is refused with what to write instead."""
     bring(data, add_memory())
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err
     assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2

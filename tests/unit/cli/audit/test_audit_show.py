@@ -1,4 +1,4 @@
-"""`mnemolog audit show`: by stream, by id, by owner, by command; in words and as JSON."""
+"""`mnemolog audit show` by stream, id, owner or command, as text or JSON."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def memory(run: Run, data: Path) -> str:
-    """Bring two facts of a memory, a message, and something of another tenant's operator; return the memory's id."""
+    """Store two facts of a memory, a message, and another tenant's data. Return the memory's id."""
     bring(data, add_memory("likes tea"))
     run("clients", "create", "--tenant", "acme")
     memory = facts(data)[0].headers["ce_subject"]
@@ -26,7 +26,6 @@ def memory(run: Run, data: Path) -> str:
 
 
 def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
-    """The same entries, oldest first; an unknown id is 1 and says so."""
     said = run("audit", "show", memory)
     assert said.code == 0
     assert f"acme/memory/{memory}@0  memory-added  by client/sb (command command-0)" in said.out
@@ -36,7 +35,6 @@ def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
 
 
 def test_a_tenant_option_limits_an_id_to_that_tenant(run: Run, memory: str) -> None:
-    """It then limits the answer to that tenant's facts."""
     run("clients", "create", "--tenant", "other")
     assert run("audit", "show", memory, "--tenant", "acme") == run("audit", "show", memory)
     for name in (memory, f"acme/memory/{memory}"):
@@ -46,7 +44,6 @@ def test_a_tenant_option_limits_an_id_to_that_tenant(run: Run, memory: str) -> N
 
 
 def test_json_output_has_one_entry_per_line(run: Run, memory: str) -> None:
-    """For programs: the same, with every value whole."""
     first, second = map(json.loads, run("audit", "show", memory, "--json").out.splitlines())
     assert (first["version"], second["version"]) == (0, 1)
     assert second["changes"] == [{"field": "content", "before": "likes tea", "after": "likes coffee"}]
@@ -54,7 +51,6 @@ def test_json_output_has_one_entry_per_line(run: Run, memory: str) -> None:
 
 
 def test_an_owners_streams_and_a_single_message_can_be_shown(run: Run, data: Path, memory: str) -> None:
-    """All streams of an agent and invoker; a message by its own id."""
     said = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--invoker", "ann")
     assert said.out.count("memory-") == 2
     assert said.out.count("message-added") == 1
@@ -65,7 +61,6 @@ def test_an_owners_streams_and_a_single_message_can_be_shown(run: Run, data: Pat
 
 
 def test_a_commands_changes_are_shown_even_after_their_erasure(run: Run, data: Path, memory: str) -> None:
-    """With the value before, which another command had set; erased, it still says what was there."""
     out = run("audit", "show", "--command", "command-2").out
     assert 'content: "likes tea" → "likes coffee"' in out
     assert "memory-added" not in out
@@ -78,7 +73,6 @@ def test_a_commands_changes_are_shown_even_after_their_erasure(run: Run, data: P
 
 
 def test_show_needs_exactly_one_subject_and_an_existing_log(run: Run, data: Path, memory: str) -> None:
-    """None, two, or half an owner are refused; a folder without a log too, and none is made."""
     assert run("audit", "show").code == 2
     assert run("audit", "show", memory, "--command", "x").code == 2
     assert run("audit", "show", "--tenant", "acme").code == 2

@@ -1,4 +1,4 @@
-"""`mnemolog audit sign`, `verify --heads` and `prove-erasure` on a data folder; heads reach every place, in order."""
+"""`mnemolog audit sign`, `verify --heads` and `prove-erasure` on a data folder, and the delivery of signed heads."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def memory(run: Run, data: Path) -> str:
-    """Bring two memories; return the id of the first."""
+    """Store two memories, and return the id of the first."""
     for text in ("a secret", "another"):
         bring(data, add_memory(text))
     run("clients", "create", "--tenant", "acme")
@@ -31,7 +31,7 @@ def memory(run: Run, data: Path) -> str:
 
 @pytest.fixture
 def signer(tmp_path: Path) -> tuple[str, ...]:
-    """Return the options of an auditor with a key and a folder of his own."""
+    """Return the options for an auditor's key and folder of heads."""
     return ("--key", str(tmp_path / "audit.key"), "--heads", str(tmp_path / "heads"))
 
 
@@ -43,7 +43,6 @@ def key_of(tmp_path: Path) -> str:
 def test_a_signed_head_reveals_a_truncated_log(
     run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
-    """Also where nothing else is left that could tell."""
     assert run("audit", "sign", *signer).out.startswith("head 1: ")
     assert (tmp_path / "audit.key").stat().st_mode & 0o077 == 0
     heads = ("--heads", str(tmp_path / "heads"), "--trust", key_of(tmp_path))
@@ -62,7 +61,6 @@ def test_a_signed_head_reveals_a_truncated_log(
 def test_heads_are_chained_and_a_new_key_must_be_endorsed(
     run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
-    """The next head names the one before; another key is refused, unless the old one names it."""
     run("audit", "sign", *signer)
     first = key_of(tmp_path)
     bring(data, delete_memory(memory))
@@ -82,7 +80,7 @@ def test_heads_are_chained_and_a_new_key_must_be_endorsed(
 
 
 class Endpoint(HTTPServer):
-    """Takes heads; refuses as long as it is told to."""
+    """An HTTP endpoint that accepts or rejects heads, depending on `status`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Taker)
@@ -91,25 +89,21 @@ class Endpoint(HTTPServer):
 
 
 class Taker(BaseHTTPRequestHandler):
-    """One request."""
-
     server: Endpoint
 
     def do_POST(self) -> None:
-        """Take a head."""
         body = self.rfile.read(int(self.headers["content-length"]))
         if self.server.status == 200:
             self.server.taken.append(json.loads(body))
         self.send_response(self.server.status)
         self.end_headers()
 
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- so it is called there
-        """Say nothing."""
+    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 -- the base class uses this name
+        """Suppress logging."""
 
 
 @pytest.fixture
 def endpoint() -> Iterator[Endpoint]:
-    """Give an endpoint that runs."""
     server = Endpoint()
     thread = threading.Thread(target=server.serve_forever)
     thread.start()
@@ -122,7 +116,6 @@ def endpoint() -> Iterator[Endpoint]:
 def test_an_endpoint_gets_every_head_in_order_including_those_it_missed(
     run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...], endpoint: Endpoint
 ) -> None:
-    """In order, each once."""
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
     for _ in range(2):
         said = run("audit", "sign", *signer, *also)
@@ -135,7 +128,7 @@ def test_an_endpoint_gets_every_head_in_order_including_those_it_missed(
 
 
 def test_an_endpoint_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
-    """Up to 0.3.0, a crash or a full disk could leave the file so."""
+    """Up to 0.3.0, a crash or a full disk could leave the file empty."""
     endpoint.status = 200
     also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
     run("audit", "sign", *signer, *also)
@@ -161,7 +154,6 @@ def test_the_error_names_a_path_that_cannot_be_created(run, tmp_path, memory, si
 def test_guarantee_7_a_receipt_verifies_only_when_nothing_of_the_erased_item_is_left(
     capsys, run: Run, data: Path, tmp_path: Path, memory: str, signer: tuple[str, ...]
 ) -> None:
-    """The receipt holds with the heads from before and after; while anything is left it says so and is no proof."""
     run("audit", "sign", *signer)
     assert "no data of" in run("audit", "prove-erasure", memory, "--key", signer[1]).err
     bring(data, delete_memory(memory))
@@ -185,7 +177,6 @@ def test_guarantee_7_a_receipt_verifies_only_when_nothing_of_the_erased_item_is_
 
 
 def test_an_auditor_needs_a_key_and_a_folder(run: Run, tmp_path: Path, memory: str, signer: tuple[str, ...]) -> None:
-    """What is missing is named, and what is no key is refused."""
     assert "MNEMOLOG_AUDIT_KEY" in run("audit", "sign", *signer[2:]).err
     assert "MNEMOLOG_AUDIT_HEADS" in run("audit", "sign", *signer[:2]).err
     (tmp_path / "audit.key").write_text("no key")

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def memory(run: Run, data: Path) -> str:
-    """Bring a memory that stays, one that is erased, one of another owner; return the first one's id."""
+    """Store a memory, an erased memory and another owner's memory. Return the id of the first."""
     bring(data, add_memory("kept"))
     bring(data, add_memory("a secret"))
     bring(data, add_memory("bob's", invoker="bob"))
@@ -32,7 +32,6 @@ def memory(run: Run, data: Path) -> str:
 def test_an_export_is_imported_into_a_new_folder_that_verifies(
     run: Run, data: Path, tmp_path: Path, memory: str
 ) -> None:
-    """The new one reads the same, verifies, and takes new commands; nothing erased travels along."""
     assert run("audit", "export", str(tmp_path / "out")).out == f"5 facts in {tmp_path / 'out'}\n"
     assert "a secret" not in (tmp_path / "out" / "facts.jsonl").read_text()
     new = tmp_path / "new"
@@ -47,7 +46,6 @@ def test_an_export_is_imported_into_a_new_folder_that_verifies(
 
 
 def test_an_export_can_be_filtered_by_owner_stream_and_time(run: Run, tmp_path: Path, memory: str) -> None:
-    """What was not asked for is not in it, and the manifest says what was."""
     whose = ("--tenant", "acme", "--agent", "bot", "--invoker", "ann")
     assert "1 fact in" in run("audit", "export", str(tmp_path / "owner"), *whose).out
     assert "1 fact in" in run("audit", "export", str(tmp_path / "stream"), "--stream", memory).out
@@ -64,7 +62,7 @@ def test_an_export_can_be_filtered_by_owner_stream_and_time(run: Run, tmp_path: 
 def test_the_import_of_shared_memories_says_that_sharing_is_off(
     run: Run, data: Path, tmp_path: Path, memory: str
 ) -> None:
-    """An export has no settings."""
+    """An export does not include settings."""
     run("audit", "export", str(tmp_path / "personal"))
     bring(data, add_memory("Lunch is at noon.", invoker=SHARED))
     run("clients", "create", "--tenant", "acme", "--id", "shop")

@@ -1,4 +1,4 @@
-"""Who looked: an operator's commands that show contents stand in the usage log, for the tenant's auditor."""
+"""Operator commands that show a tenant's data are recorded in the usage log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 def looks(run: Run) -> list[dict[str, Any]]:
-    """Return what the usage log says of operators."""
+    """Return the operator's records in the usage log."""
     said = run("audit", "usage", "--tenant", "acme", "--json").out
     return [one for one in map(json.loads, said.splitlines()) if one["actor"] == "operator/cli"]
 
@@ -35,7 +35,6 @@ def looks(run: Run) -> list[dict[str, Any]]:
 def test_an_operators_read_is_recorded_in_the_usage_log(
     command: tuple[str, ...], run: Run, data: Path, tmp_path: Path
 ) -> None:
-    """Of the tenant whose contents were shown, and of no other; a command that shows none leaves none."""
     begin(data)
     for tenant in ("acme", "bolt"):
         run("clients", "create", "--tenant", tenant)
@@ -49,7 +48,7 @@ def test_an_operators_read_is_recorded_in_the_usage_log(
 
 @pytest.fixture
 def memory_id(data, monkeypatch):
-    """Fill a folder as a program does, without any credential; return the id of Ann's memory."""
+    """Fill a folder through the Python API, without credentials. Return the id of Ann's memory."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(data, tenant="acme", settings={"usage": "queries"}) as memory:
         memory.conversation("monday", user="ann").add("user", "I like tea.")

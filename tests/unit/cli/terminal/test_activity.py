@@ -1,4 +1,4 @@
-"""A silent command shows on a terminal that it is working, and leaves no trace of that in its output."""
+"""A silent command shows a status line on a terminal, without affecting its output."""
 
 import os
 import select

@@ -1,4 +1,4 @@
-"""What users wrote reaches an operator's terminal as text: no control character of it does anything there."""
+"""Control characters in users' text have no effect on an operator's terminal."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ OBEYED = set("\x9b\x7f\u202e\u2066\u200f\x1b\u2028")
     ],
 )
 def test_no_command_prints_raw_control_characters(run: Run, data: Path, command: tuple[str, ...]) -> None:
-    """C1 controls, DEL, marks that turn the writing around: each is spelled; JSON says the same as before."""
+    """C1 controls, DEL and bidirectional marks are escaped. JSON output keeps its meaning."""
     bring(data, sample_commands.add_memory(HOSTILE, invoker=HOSTILE))
     decided(run)
     said = run(*command)

@@ -1,4 +1,4 @@
-"""JSON Lines in the forms in which people, editors and spreadsheets save them: the same objects, or one reason."""
+"""JSON Lines as saved by people, editors and spreadsheets give the same objects, or a single clear error."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ LINES = [json.dumps(one, ensure_ascii=False) for one in OBJECTS]
 
 
 def read(text: str) -> list[Document]:
-    """Return what is in a text."""
     return list(documents(iter(text.split("\n"))))
 
 
@@ -38,24 +37,21 @@ def read(text: str) -> list[Document]:
     ],
 )
 def test_every_file_layout_gives_the_same_objects(saved: Callable[[list[str]], str]) -> None:
-    """Lines, arrays, objects over several lines, comments between them, the quotes of a spreadsheet."""
     assert [(one.value, one.why) for one in read(saved(LINES))] == [(value, "") for value in OBJECTS]
 
 
 def test_an_object_may_continue_on_a_line_that_starts_with_a_brace() -> None:
-    """An export of two memories, a line each, is one object."""
+    """An export of two memories, one per line, is a single object."""
     (one,) = read('{"results": [{"id": 1},\n{"id": 2}]}')
     assert one.value == {"results": [{"id": 1}, {"id": 2}]}
 
 
 def test_each_object_is_returned_with_its_line_number() -> None:
-    """A complaint about it can be looked up."""
     assert [one.line for one in read("\n[\n{},\n\n{}]")] == [3, 5]
     assert [one.line for one in read("# title\n{}\n\n{}")] == [2, 4]
 
 
 def test_an_invalid_line_is_reported_and_the_others_are_read() -> None:
-    """A title, a broken line: each is told with its reason."""
     title, good, broken, last = read('Commands of March\n{}\n{"a": 1\n{}')
     assert (good.value, last.value) == ({}, {})
     assert title.why.startswith("the line is not valid JSON in line 1")
@@ -63,7 +59,7 @@ def test_an_invalid_line_is_reported_and_the_others_are_read() -> None:
 
 
 def test_an_error_in_an_array_is_reported_once_and_rejects_the_whole_file() -> None:
-    """Not once a line: what follows it cannot be read."""
+    """The rest of the array cannot be parsed after the error."""
     (one,) = read('[\n{"a": 1},\n{"a": \u201cb\u201d},\n{"a": 3}\n]')
     assert one.value is None
     assert "line 3, character 7: a typographic quotation mark" in one.why
@@ -72,7 +68,6 @@ def test_an_error_in_an_array_is_reported_once_and_rejects_the_whole_file() -> N
 
 
 def test_random_input_gives_only_objects_or_error_reasons() -> None:
-    """Seeded: pieces of JSON in any order never end in anything else."""
     chance = random.Random(5)
     pieces = [*"[]{},:\n\"'#/\\ ", "null", "1e999", "NaN", '"a"', '{"a":1}', "\ud800", "[" * 300]
     for _ in range(3_000):

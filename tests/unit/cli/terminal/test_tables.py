@@ -1,4 +1,4 @@
-"""What a person reads on a terminal, and that a pipe gets what it always got."""
+"""Output is formatted for people on a terminal, and stays unchanged in a pipe."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Have a person read, on a terminal of 60 columns."""
+    """Simulate a terminal with 60 columns."""
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     monkeypatch.setenv("COLUMNS", "60")
     monkeypatch.setenv("TERM", "dumb")
@@ -21,7 +21,6 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_credentials_are_listed_as_a_table_on_a_terminal_and_as_lines_in_a_pipe(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`--json` is the same for both."""
     token = made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json"))
     assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  since ")
     listed = run("tokens", "list", "--json")
@@ -34,7 +33,7 @@ def test_credentials_are_listed_as_a_table_on_a_terminal_and_as_lines_in_a_pipe(
 
 @pytest.mark.usefixtures("narrow")
 def test_a_line_is_cut_to_the_terminal_width_and_has_no_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
-    """Anybody's text may be in it: it neither colours the screen nor is taken for markup."""
+    """The line can contain users' text, which must not be interpreted as colour codes or markup."""
     tables.line(("[red]1", ""), ("\x1b[31m\u202e" + "x" * 99, "bold"))
     (shown,) = capsys.readouterr().out.splitlines()
     assert len(shown) == 60

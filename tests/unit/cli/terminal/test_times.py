@@ -1,4 +1,4 @@
-"""Times on the command line: what people write, which moment it is, and that it is said back."""
+"""How times on the command line are parsed, and echoed to the user."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NOW = from_datetime(datetime(2026, 12, 18, 15, 0, tzinfo=UTC))
 
 
 def read(text: str, *, until: bool = False, zone: ZoneInfo = BERLIN) -> str:
-    """Return the moment as it is written outside, to the second."""
+    """Parse a time, and format it to the second."""
     return to_text(parse_moment(text, NOW, until=until, zone=zone).at)[:19]
 
 
@@ -82,13 +82,13 @@ def test_hours_are_elapsed_time_and_days_follow_the_calendar_when_clocks_change(
 
 
 def test_daylight_saving_gaps_and_overlaps_are_resolved() -> None:
-    """2026-03-29 has no 02:30 in Berlin, 2026-10-25 has two; and both days are whole."""
+    """In Berlin, 02:30 does not exist on 2026-03-29, and occurs twice on 2026-10-25."""
     assert read("2026-03-29 02:30") == read("2026-03-29 03:30") == "2026-03-29T01:30:00"
     assert read("2026-10-25 02:30") == "2026-10-25T00:30:00"
     assert read("2026-10-25 02:30", until=True) == "2026-10-25T01:30:00"
     assert (read("2026-03-29"), read("2026-03-29", until=True)) == ("2026-03-28T23:00:00", "2026-03-29T21:59:59")
     assert (read("2026-10-25"), read("2026-10-25", until=True)) == ("2026-10-24T22:00:00", "2026-10-25T22:59:59")
-    beirut = ZoneInfo("Asia/Beirut")  # there it happens at midnight
+    beirut = ZoneInfo("Asia/Beirut")  # its clocks change at midnight
     assert read("2026-03-29", zone=beirut) == "2026-03-28T22:00:00"
     assert read("2026-03-28", until=True, zone=beirut) == "2026-03-28T21:59:59"
 
