@@ -16,12 +16,12 @@ from typing import cast
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow, PageEnd
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.owner_paging import OwnedRows, Source, merge_pages
+from mnemolog.projections.owner_paging import FilteredRows, Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.messages import UNDATED
 
 
-async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
+async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
     """Return the newest of the selected conversations; with `after`, those whose newest message is older."""
     conversations: list[ConversationSpan] = []  # oldest first
 
@@ -55,7 +55,7 @@ async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | 
     return conversations[::-1][:limit]
 
 
-async def _find_hidden_until(selection: OwnedRows) -> dict[tuple[str, str], int]:
+async def _find_hidden_until(selection: FilteredRows) -> dict[tuple[str, str], int]:
     """Return, for each owner who is being erased, the timestamp before which all messages are hidden."""
     hidden_until = {}
     for source in selection.sources:
@@ -65,7 +65,7 @@ async def _find_hidden_until(selection: OwnedRows) -> dict[tuple[str, str], int]
     return hidden_until
 
 
-async def count_erased_after(selection: OwnedRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
+async def count_erased_after(selection: FilteredRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
     """Return how many messages were erased after one of the selected owner's, given the `later` ones that remain."""
     # An erasure records the next number. If a message has come since, the row is dated, and that message tells it.
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
@@ -75,11 +75,11 @@ async def count_erased_after(selection: OwnedRows, message: MessageRow, later: S
     return max(next_numbers) - message["number"] - 1 - len(later)
 
 
-async def _read_conversation(selection: OwnedRows, row: Row) -> ConversationSpan | None:
+async def _read_conversation(selection: FilteredRows, row: Row) -> ConversationSpan | None:
     """Return a conversation's first and last visible message and their count, or None if it has none."""
     owner = row["agent"], row["invoker"]
     partition = partition_of(slot_of(selection.tenant, *owner), selection.partitions)
-    index = keys.by_name("messages", selection.tenant, "group", row["group"], *owner)
+    index = keys.by_key_or_group("messages", selection.tenant, "group", row["group"], *owner)
     messages = replace(selection, what="messages", sources=[Source(partition, index, owner=owner)])
     if (last := await messages.latest(1)) and (first := await messages.page(0, 1)):
         return ConversationSpan(cast("MessageRow", first[0]), cast("MessageRow", last[0]), await messages.count())

@@ -47,7 +47,7 @@ class NameLookup:
         for source in await find_agents(self._store, self._partitions, "messages", tenant, user):
             agent, _ = source.owner or ("", "")
             partition = partition_of(slot_of(tenant, agent, user), self._partitions)
-            messages = keys.by_name("messages", tenant, "group", name, agent, user)
+            messages = keys.by_key_or_group("messages", tenant, "group", name, agent, user)
             for time, _, _ in await self._store.page(partition, messages, limit=1, newest_first=True):
                 # A conversation's row has the key of its stream, and is listed at the time of its newest message.
                 index = keys.by_owner("conversations", tenant, agent, user)

@@ -16,7 +16,7 @@ from mnemolog.domain.ports.queries import Filter, is_current
 from mnemolog.domain.ports.storage import Match, Row, Store
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.projections.owner_paging import (
-    OwnedRows,
+    FilteredRows,
     Place,
     Source,
     find_slots,
@@ -90,7 +90,7 @@ class SelectedMemories:
         return self._sort([*rows, *retired_rows], after)[skip:end]
 
     async def _read_current(
-        self, selection: OwnedRows, skip: int, limit: int | None, after: Place | None
+        self, selection: FilteredRows, skip: int, limit: int | None, after: Place | None
     ) -> Sequence[Row]:
         """Return a page of the current indexes, without the overdue rows. Usually there are none."""
         rows = await selection.page(skip, limit, after)
@@ -136,10 +136,10 @@ class SelectedMemories:
         matches = match_fields(agent=row_filter.agent, invoker=row_filter.invoker, key=row_filter.key)
         return matches + row_filter.contains + build_matches(row_filter.where)
 
-    async def _select(self, kind: str) -> OwnedRows:
+    async def _select(self, kind: str) -> FilteredRows:
         return await select_owned(self.store, self.partitions, kind, self.tenant, self.wanted)
 
-    async def _find_overdue(self, selection: OwnedRows) -> Sequence[Row]:
+    async def _find_overdue(self, selection: FilteredRows) -> Sequence[Row]:
         """Return the selected rows that have expired but are not retired yet."""
         hidden = selection.hidden
         overdue_by_partition = await gather(map(self._read_overdue, {source.partition for source in selection.sources}))

@@ -54,7 +54,7 @@ _DIALOGUE: Schema = {
 }
 ANSWER: Schema = {"description": "a string, a list of parts or streamed chunks, or a model's whole message or response"}
 """The schema names no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
-_HELD_FIELDS: Schema = {
+_SYNC_FIELDS: Schema = {
     "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are also accepted"},
     "content": {"description": "an alternative to `text`: a string or a list of content parts"},
     "tool_calls": {"description": "the tool calls of an assistant message, in OpenAI's format"},
@@ -70,9 +70,9 @@ def adapt_request(schema: Schema) -> Schema:
         return schema | {"properties": fields | {"answer": ANSWER}}
     if schema.get("title") == "HeldMessages":
         # An SDK's messages have fields of their own, so any are allowed, and only the role is required.
-        held = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
-        held |= {"properties": held["properties"] | _HELD_FIELDS, "required": ["role"]}
-        return schema | {"properties": fields | {"messages": fields["messages"] | {"items": held}}}
+        item = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
+        item |= {"properties": item["properties"] | _SYNC_FIELDS, "required": ["role"]}
+        return schema | {"properties": fields | {"messages": fields["messages"] | {"items": item}}}
     return schema
 
 

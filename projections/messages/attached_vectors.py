@@ -114,7 +114,7 @@ class _Matrix:
         if spans and not self._looked_up:
             async for span, fields in self._block_store.read(_BLOCK_NAME, seal):
                 if span in spans:
-                    self._set_codes(spans.pop(span), fields["codes"], fields["scales"])
+                    self._store_quantised_vectors(spans.pop(span), fields["codes"], fields["scales"])
 
         unembedded = np.flatnonzero(~table.embedded)[::-1]
         for start in range(0, len(unembedded), _PAGE_MESSAGES):
@@ -168,10 +168,12 @@ class _Matrix:
         vectors = {place: vector for place, vector in zip(places, stored, strict=True) if vector}
         if vectors:
             floats = np.frombuffer(b"".join(vectors.values()), _STORED_FLOAT).reshape(len(vectors), -1)
-            self._set_codes(list(vectors), *_quantise_vectors(floats.astype(np.float32)))
+            self._store_quantised_vectors(list(vectors), *_quantise_vectors(floats.astype(np.float32)))
         return bool(vectors)
 
-    def _set_codes(self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
+    def _store_quantised_vectors(
+        self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]
+    ) -> None:
         row_count, dimension = self._codes.shape
         if row_count < len(self._table):
             capacity = len(self._table) * 9 // 8  # spare capacity avoids a copy for each new message

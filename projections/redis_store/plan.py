@@ -124,7 +124,7 @@ class Plan:
             if isinstance(op, Append):
                 self._appended[op.key] += [offset for offset in op.offsets if offset >= start]
             else:
-                _fold(self._rows[op.key], op)
+                _apply_op(self._rows[op.key], op)
 
         # The net changes by index: the members to remove, their scores (whose blocks must go), and the arguments of
         # ZADD, in which each member follows its Redis score of 0.
@@ -191,7 +191,7 @@ def _load(key: str, stored: bytes | None) -> _Row:
     return _Row(unpack_fields(stored, key), dict(places), places)
 
 
-def _fold(row: _Row, op: RowOp) -> None:
+def _apply_op(row: _Row, op: RowOp) -> None:
     """Apply an op to a row in memory."""
     match op:  # The most frequent come first, and without captures, which would double their cost.
         case Rank():

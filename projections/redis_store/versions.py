@@ -65,15 +65,15 @@ async def hold_lease(
         raise Unavailable(message)
 
     async def renew() -> None:
-        is_held = True
-        while is_held:
+        has_lease = True
+        while has_lease:
             await asyncio.sleep(seconds / _RENEWALS)
             # The time is taken before the request, so this process never outlasts the lease in Redis.
             until = loop.time() + seconds
             with contextlib.suppress(Unavailable):
-                is_held = bool(await wire.run(_RENEW, [key], name, duration_ms))
+                has_lease = bool(await wire.run(_RENEW, [key], name, duration_ms))
                 if not lease_timeout.expired():
-                    lease_timeout.reschedule(until if is_held else loop.time())
+                    lease_timeout.reschedule(until if has_lease else loop.time())
 
     try:
         async with lease_timeout:

@@ -129,7 +129,7 @@ def test_only_owners_with_many_settled_rows_get_blocks(runner, views):
         await views.add(MEMORIES, LOOSE_ROWS + 1)
         await views.add(BOB, LOOSE_ROWS)
         await views.add(name_messages("cem"), 300, at_once=True)
-        await views.add(keys.by_name("messages", "acme", "group", "owner", "assistant", "ann"), 100)
+        await views.add(keys.by_key_or_group("messages", "acme", "group", "owner", "assistant", "ann"), 100)
         assert await views.read_queue() == [ANN, MEMORIES]
         await views.make_blocks()
         assert [await views.list_sizes(index) for index in (ANN, MEMORIES, BOB)] == [[200, 200], [64], []]

@@ -64,7 +64,7 @@ class Snapshot(Protocol):
         """Return the counters of every slot."""
         ...
 
-    def list_erasing(self) -> set[str]:
+    def list_streams_being_erased(self) -> set[str]:
         """Return the streams that wait for the eraser."""
         ...
 
@@ -133,7 +133,7 @@ class State:
         self._keyed = keyed_sha256(key)
         self._hashes: dict[tuple[str, ...], bytes] = {}
         self._slots = snapshot.slots()
-        self.erasing = snapshot.list_erasing()
+        self.erasing = snapshot.list_streams_being_erased()
         self._hot: dict[str, Stream | None] = {}
         """A cache of the snapshot's streams. None records that a stream does not exist."""
         self._hot_groups: dict[str, str] = {}

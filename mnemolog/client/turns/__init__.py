@@ -1,13 +1,13 @@
 """A turn of a chat, for both clients: its data, its requests, and the loop that runs it."""
 
 from mnemolog.client.turns.bound import AsyncTurn, Turn
-from mnemolog.client.turns.history import MOST_HELD, HeldState, append, order_messages, sync
+from mnemolog.client.turns.history import MAX_SYNC_MESSAGES, HeldState, append, order_messages, sync
 from mnemolog.client.turns.requests import MOST_RECENT, add_results, answer, begin, finish, look_up, regenerate
 from mnemolog.client.turns.shielding import ToolTasks
 from mnemolog.client.turns.state import Answer, BegunTurn, Content, ModelMessage
 
 __all__ = [
-    "MOST_HELD",
+    "MAX_SYNC_MESSAGES",
     "MOST_RECENT",
     "Answer",
     "AsyncTurn",

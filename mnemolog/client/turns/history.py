@@ -12,9 +12,9 @@ from mnemolog.client.models import Json, Message
 from mnemolog.client.requests import ClientRequest, make_request, set_key
 from mnemolog.domain.chat.transcript import Link, order_by_turn
 
-MOST_HELD = 1_000
+MAX_SYNC_MESSAGES = 1_000
 """How many messages `sync` compares at a time."""
-_HELD_FIELDS = ("ref", "was_stored", "is_new")
+_SYNC_FIELDS = ("ref", "was_stored", "is_new")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class HeldState:
 
 def sync(messages: Sequence[Any], **arguments: Any) -> ClientRequest[list[HeldState]]:
     """Compare a program's own history with its conversation. Raises Invalid."""
-    return make_request("turns.sync", _parse_states, messages=[*map(_prepare_held, messages)], **arguments)
+    return make_request("turns.sync", _parse_states, messages=[*map(_prepare_for_sync, messages)], **arguments)
 
 
 def append(
@@ -62,9 +62,9 @@ def order_messages(messages: Sequence[Message]) -> list[Message]:
     return order_by_turn(in_storing_order, lambda item: Link(item.id, item.number, item.role, item.question))
 
 
-def _prepare_held(message: Any) -> Any:
+def _prepare_for_sync(message: Any) -> Any:
     """Convert a history message for `sync`, keeping `ref`, `was_stored` and `is_new` from becoming metadata."""
-    own = {name: message[name] for name in _HELD_FIELDS if name in message} if isinstance(message, Mapping) else {}
+    own = {name: message[name] for name in _SYNC_FIELDS if name in message} if isinstance(message, Mapping) else {}
     rest = {name: value for name, value in message.items() if name not in own} if own else message
     (prepared,) = recall.prepare_messages([rest], None)
     return {**prepared, **own} if own else prepared

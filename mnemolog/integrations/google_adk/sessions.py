@@ -53,7 +53,7 @@ class SessionWriter:
             messages += [{**message, "was_stored": was_stored} for message in describe_event(event, metadata, sources)]
 
         rewound_refs = [message["ref"] for event in rewound for message in describe_event(event, {})]
-        for refs in split_batches(rewound_refs, turns.MOST_HELD):
+        for refs in split_batches(rewound_refs, turns.MAX_SYNC_MESSAGES):
             await self._memory.send(turns.sync([], discarded=refs, **self._address))
 
         # `is_whole` is only needed to cancel a rewind. Otherwise it would make an outdated session look like a fork.
@@ -91,7 +91,7 @@ class SessionWriter:
     ) -> list[turns.HeldState]:
         """Sync messages in batches, and return their states. Only the last batch can detect a fork."""
         states: list[turns.HeldState] = []
-        for batch in split_batches(messages, turns.MOST_HELD):
+        for batch in split_batches(messages, turns.MAX_SYNC_MESSAGES):
             is_last = len(states) + len(batch) == len(messages)
             request = turns.sync(batch, store=store, is_whole=is_whole and is_last, **self._address)
             page = await self._memory.send(request)

@@ -279,4 +279,4 @@ class TurnWriter:
 
 def _split_from_end(entries: Sequence[dict[str, Any]]) -> list[list[dict[str, Any]]]:
     """Split entries into batches, newest first. For example, [1, 2, 3, 4, 5] in twos gives [4, 5], [2, 3], [1]."""
-    return [batch[::-1] for batch in split_batches(reversed(entries), turns.MOST_HELD)]
+    return [batch[::-1] for batch in split_batches(reversed(entries), turns.MAX_SYNC_MESSAGES)]

@@ -118,7 +118,7 @@ class MessageIndex:
     async def read_after(self, row: Row, count: int) -> list[Row]:
         """Return up to `count` of the messages that follow a row in its conversation."""
         tenant, agent, invoker = self.scope
-        index = keys.by_name("messages", tenant, "group", row["group"], agent, invoker)
+        index = keys.by_key_or_group("messages", tenant, "group", row["group"], agent, invoker)
         after = row["created"], keys.message(tenant, row["id"])
         return [later for _, _, later in await self._store.page(self._partition, index, limit=count, after=after)]
 
@@ -129,7 +129,7 @@ class MessageIndex:
             (question,) = await self._store.rows(self._partition, [keys.message(tenant, reply["question"])])
             return question
 
-        index = keys.by_name("messages", tenant, "group", reply["group"], agent, invoker)
+        index = keys.by_key_or_group("messages", tenant, "group", reply["group"], agent, invoker)
         after = reply["created"], keys.message(tenant, reply["id"])
         matches = match_fields(role="USER")
         page = await self._store.page(self._partition, index, limit=1, newest_first=True, matches=matches, after=after)

@@ -13,7 +13,7 @@ from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import stream
-from mnemolog.projections.person_records import RecordFinder, Records
+from mnemolog.projections.person_records import PersonRecords, RecordFinder
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.service.erasure.holds import Holds, name_holders
 from mnemolog.workers.retention.timers import TimerPlan
@@ -24,7 +24,7 @@ async def count_plan(
 ) -> tuple[SweptCounts, SweptCounts]:
     """Count the commands that would be accepted after a sweep at `as_of` (µs), and those that holds would block."""
     finder = RecordFinder(store)
-    holds_by_tenant: dict[str, dict[str, Records]] = {}
+    holds_by_tenant: dict[str, dict[str, PersonRecords]] = {}
     accepted = Counter[tuple[str, str]]()
     blocked = Counter[tuple[str, str]]()
 
@@ -52,13 +52,13 @@ async def _is_swept(store: Store, tenant: str, memory: Row, as_of: int) -> bool:
     return memory["invoker"] != SHARED or memory["id"] not in await due.find_evidence(tenant)
 
 
-def _is_blocked(command: Command, memory: Row | None, under_hold: dict[str, Records]) -> bool:
+def _is_blocked(command: Command, memory: Row | None, under_hold: dict[str, PersonRecords]) -> bool:
     match find_deletion_target(command) if command.DELETES == "target" else None:
         case "memory", _:
             return memory is not None and memory["invoker"] in under_hold
         case "space", space:
-            return bool(name_holders(under_hold, Records(spaces={space})))
+            return bool(name_holders(under_hold, PersonRecords(spaces={space})))
         case "session", session:
-            return bool(name_holders(under_hold, Records(sessions={session: ""})))
+            return bool(name_holders(under_hold, PersonRecords(sessions={session: ""})))
         case _:
             return False

@@ -19,7 +19,7 @@ from mnemolog.domain.aggregates.person import (
     Things,
 )
 from mnemolog.projections.people import HoldOrErasure
-from mnemolog.projections.person_records import RecordFinder, Records, before_cutoff
+from mnemolog.projections.person_records import PersonRecords, RecordFinder, before_cutoff
 from mnemolog.service.context import Context
 from mnemolog.service.erasure.backlog import Backlogs
 from mnemolog.service.erasure.hiding import RecordHider
@@ -47,7 +47,7 @@ class Progress:
 
     status: Status
     counts: Mapping[Any, int]
-    left: Records = field(default_factory=Records)
+    left: PersonRecords = field(default_factory=PersonRecords)
     unforwarded: int = 0
 
 
@@ -92,17 +92,17 @@ class ErasureAttempts:
         await self._hider.send(ctx, {erasure.id: closing})
         return Progress(Status.CLOSED, counts)
 
-    async def find_remaining(self, erasure: HoldOrErasure) -> Records:
+    async def find_remaining(self, erasure: HoldOrErasure) -> PersonRecords:
         """Return the data that the next attempt would hide."""
         records = await self._find_stored(erasure)
         async for late_records in self._backlogs.find_records(erasure):
             records.merge(late_records)
         return records
 
-    async def _find_stored(self, erasure: HoldOrErasure) -> Records:
+    async def _find_stored(self, erasure: HoldOrErasure) -> PersonRecords:
         """Return an erasure's data from before its cutoff. One of the kind "tenant" names no user, and has none."""
         if erasure.what == "tenant":
-            return Records()
+            return PersonRecords()
         if erasure.extent is None:  # an erasure from an earlier release, or from a publisher, has only its timestamp
             return await self._finder.find_person(
                 erasure.tenant, erasure.user, lambda _, row: row["created"] <= erasure.created

@@ -23,7 +23,7 @@ from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import Command, dump_given, nonempty
 from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.people import StorePeople
-from mnemolog.projections.person_records import RecordFinder, Records
+from mnemolog.projections.person_records import PersonRecords, RecordFinder
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context
 from mnemolog.service.erasure.backlog import Backlogs
@@ -48,7 +48,7 @@ class ErasureRecorder:
         self._backlogs = backlogs
 
     async def begin(
-        self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
+        self, ctx: Context, user: str, extent: Extent, records: PersonRecords | None, backlog: Backlog | None = None
     ) -> tuple[str, Extent]:
         """Record an erasure; return its id and extent. `records` is None if the views have not passed the cutoff.
 

@@ -46,9 +46,9 @@ def find_digests(dialogue: Dialogue, question: MessageRow, rows: Sequence[Messag
 
     digests: dict[int, str | None] = {}
     digest = None
-    for nth in range(dialogue.asked.stop, len(dialogue.held)):
-        if dialogue.held[nth].role == "assistant":
-            own_id = _get_call_id(dialogue.held[nth].metadata)
+    for nth in range(dialogue.asked.stop, len(dialogue.messages)):
+        if dialogue.messages[nth].role == "assistant":
+            own_id = _get_call_id(dialogue.messages[nth].metadata)
             digest = None if own_id is None else noted.get(own_id, digest)
             digests[dialogue.places[nth]] = digest
     return digests

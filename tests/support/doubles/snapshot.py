@@ -51,7 +51,7 @@ class MemorySnapshot:
         """Return the counters of every slot."""
         return dict(self._all.slots)
 
-    def list_erasing(self) -> set[str]:
+    def list_streams_being_erased(self) -> set[str]:
         """Return the streams that wait for the eraser."""
         return {name for name, waits in self._all.erasing.items() if waits}
 

@@ -1,6 +1,6 @@
 """What an operator does with all of a user's data."""
 
-from mnemolog.domain.chat.refs import list_receipt_messages
+from mnemolog.domain.chat.refs import list_marked_messages
 from tests.support.laws.oracle import Law, View, under
 from tests.support.laws.story import need
 
@@ -41,7 +41,7 @@ def _disguise_missing_messages(export):
     """Change the ids of expired and erased messages, because another deployment's sequencer would not know them."""
     stored_ids = {row["id"] for row in export["messages"]}
     for row in export["messages"]:
-        for entry in list_receipt_messages(row.get("metadata") or {}):
+        for entry in list_marked_messages(row.get("metadata") or {}):
             if entry.get("id") and entry["id"] not in stored_ids:
                 entry["id"] = f"00{entry['id'][2:]}"
     return export

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mnemolog.domain.chat.bookkeeping import ERASED_STEP, NOTE_MARKS, STEP_NOTE
-from mnemolog.domain.chat.refs import RECEIPTS, REF
+from mnemolog.domain.chat.refs import REF, SYNC_MARKERS
 from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.server.operator import operator_context
@@ -101,7 +101,7 @@ def test_a_match_in_the_format_around_the_content_is_only_possible(add, plan, co
         ("m1", {REF: "m1"}, "chat"),
         ("0b7e4711", {"key": UUID}, "chat"),
         ("4711", None, "pin 4711"),
-        ("morning", None, RECEIPTS),
+        ("morning", None, SYNC_MARKERS),
     ],
 )
 def test_content_matches_wherever_it_is_stored(add, plan, containing, metadata, name):

@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main
-from mnemolog.domain.chat.refs import RECEIPT_MESSAGES, RECEIPTS, REF, make_receipt
+from mnemolog.domain.chat.refs import MARKED_MESSAGES, REF, SYNC_MARKERS, hash_ref
 from mnemolog.domain.chat.speech import NO_WORDS
 from tests.support.clocks import pass_days
 from tests.support.system.reading import unpack_release
@@ -138,8 +138,8 @@ def test_an_undo_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed, is_
 
 @pytest.mark.parametrize("messages", ["text", [7], [{"id": 7}], [{"id": "no id"}, {}]])
 def test_a_malformed_receipt_counts_as_an_erasure(memory, chat, messages):
-    metadata = {RECEIPTS: [make_receipt("chat", ADDRESS["ref"])], RECEIPT_MESSAGES: messages}
-    memory.conversation(RECEIPTS, user="ida").add("system", NO_WORDS, metadata=metadata)
+    metadata = {SYNC_MARKERS: [hash_ref("chat", ADDRESS["ref"])], MARKED_MESSAGES: messages}
+    memory.conversation(SYNC_MARKERS, user="ida").add("system", NO_WORDS, metadata=metadata)
     assert memory.export(user="ida")["messages"][0]["metadata"] == metadata
     assert is_withdrawn(chat, [ADDRESS])
 
@@ -244,7 +244,7 @@ def test_moves_keep_expired_and_erased_messages_apart(memory, chat, monkeypatch)
 def test_an_expiry_at_the_source_does_not_hide_an_erasure_at_the_destination(memory, chat, monkeypatch):
     chat.sync([LOCKER], store=True)
     early = memory.export(user="ida")
-    early["messages"] = [row for row in early["messages"] if row["group"] != RECEIPTS]
+    early["messages"] = [row for row in early["messages"] if row["group"] != SYNC_MARKERS]
     expire_messages(memory, monkeypatch)
 
     with Memory(":memory:") as destination:

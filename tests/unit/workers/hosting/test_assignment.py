@@ -40,12 +40,12 @@ def test_a_stopping_worker_ignores_a_new_assignment() -> None:
         await asyncio.sleep(0)
         assert assignment.partitions == running == {0, 1, 2, 3}
         assign(assignment, share[:2])
-        await assignment.ended()
+        await assignment.wait_for_cancelled_tasks()
         assert assignment.partitions == running == {0, 1}
         assign(assignment, share)
         await assignment.stop()
         assign(assignment, share)
-        await assignment.ended()
+        await assignment.wait_for_cancelled_tasks()
         assert not assignment.partitions
         assert not running
 
@@ -74,7 +74,7 @@ def test_guarantee_1_a_reassigned_partition_waits_for_its_old_task() -> None:
         assign(assignment, share)
         await until_async(lambda: saved == ["begun", "saved", "begun"], 0)
         assign(assignment, [])
-        await assignment.ended()
+        await assignment.wait_for_cancelled_tasks()
         assert saved == ["begun", "saved", "begun", "saved"]
 
     asyncio.run(story())

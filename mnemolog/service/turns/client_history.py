@@ -1,11 +1,13 @@
-"""Keep a conversation in step with the history that a program holds.
+"""Keep a conversation in step with the history that a client keeps.
 
-A held message is *gone* if its stored message is withdrawn, or if it has a receipt but no message, which was then
-erased or has expired. A reply that was never stored is gone with its turn, because it may repeat that turn's messages.
+A *ref* is the client's own id for a message, and a *place* is the message's index in the history. A *sync marker*
+records that a ref was stored, and outlives the message (`domain/chat/refs.py`). Each message is in one of four states:
 
-A *ref* is the program's own id for a held message, and a *place* is its index in the history. A *receipt* records that
-a ref was stored, and outlives the message (`domain/chat/refs.py`). The other states are "stored", "unknown" if it was
-never stored, and "abandoned" if an edit has withdrawn it, so that it may come back.
+- "stored": it matches a live stored message.
+- "unknown": it was never stored.
+- "abandoned": an edit has withdrawn it, and it may come back.
+- "gone": it was withdrawn for another reason, or only its marker remains because it was erased or has expired.
+  An unknown reply in a gone turn is also gone, because it may repeat that turn's messages.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Self
 
-from mnemolog.domain.chat.refs import REF, Receipt, get_ref
+from mnemolog.domain.chat.refs import REF, SyncMarker, get_ref
 from mnemolog.domain.chat.speech import NO_WORDS
 from mnemolog.domain.chat.steps import extract_calls
 from mnemolog.domain.chat.transcript import order_rows
@@ -32,21 +34,21 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.paging import iterate_rows, measure_row
 from mnemolog.service.ports import Ports
 from mnemolog.service.turns import pairs
-from mnemolog.service.turns.held_receipts import HeldReceipts
 from mnemolog.service.turns.matching import find_erased_edits, find_fork, is_ref_match, list_left_behind, match_messages
 from mnemolog.service.turns.models import HeldMessage, HeldState, State
+from mnemolog.service.turns.sync_markers import HistoryMarkers
 
 _SPARE_MESSAGES, _ROWS_FOR_A_MESSAGE = 20, 10
-"""Each end of a conversation is read up to twice the held messages and some more, or ten times that with steps."""
+"""Each end of a conversation is read up to twice the client messages and some more, or ten times that with steps."""
 _END_BYTES = 16 << 20  # the most that is read of each end
 
 
-class HeldHistory:
+class ClientHistory:
     """A program's history, compared with its stored conversation. Create instances with `compare`.
 
     For example, after the user has undone the second turn and asked a third question:
 
-        held     Q1      A1      Q2     A2     Q3
+        client   Q1      A1      Q2     A2     Q3
         matches  row 0   row 1   row 2  row 3  None
         states   stored  stored  gone   gone   unknown
     """
@@ -56,14 +58,14 @@ class HeldHistory:
         self._ctx = _drop_key(ctx)
         self._chat = chat
         self._messages = messages
-        self._receipts = HeldReceipts(ports, self._ctx, chat, [message.ref for message in messages])
+        self._markers = HistoryMarkers(ports, self._ctx, chat, [message.ref for message in messages])
         self._hidden_by: dict[int, int] = {}
         """For each reply that is gone with its turn, the place of the gone message that caused this."""
         self._follow_ups: set[int] = set()
         """The places of new replies in turns that have merely expired. They are not gone with their turn."""
         self.rows: list[MessageRow] = []
         """The stored messages that were compared, in the order of turns."""
-        # Both have one element for each held message.
+        # Both have one element for each client message.
         self.matches: list[MessageRow | None] = []
         self.states: list[State] = []
 
@@ -80,14 +82,14 @@ class HeldHistory:
         """Bring the conversation in line with the history, and return the state of each message.
 
         The order matters. The abandoned branch must be withdrawn before new messages are stored after it, and the
-        receipts must record the final states.
+        markers must record the final states.
         """
         await self._find_follow_ups()
         if is_whole:
             await self._follow_branch()
         if store:
             await self._store_unknown()
-        await self._keep_receipts()
+        await self._keep_markers()
         return [
             HeldState(ref=message.ref, state=state, id=row["id"] if row else None)
             for message, row, state in zip(self._messages, self.matches, self.states, strict=True)
@@ -102,11 +104,11 @@ class HeldHistory:
 
         refs = set(map(get_ref, rows.values()))
         missing = [place for place, message in enumerate(self._messages) if message.ref and message.ref not in refs]
-        rows |= {row["id"]: row for row in await self._receipts.look_up(missing)}
+        rows |= {row["id"]: row for row in await self._markers.look_up(missing)}
         self.rows = order_rows(sorted(rows.values(), key=lambda row: row["number"]))
 
     def set_match(self, place: int, row: MessageRow | None) -> None:
-        """Say that a held message has just been stored, or with None that it is new."""
+        """Say that a client message has just been stored, or with None that it is new."""
         self.matches[place] = row
         self.states[place] = "stored" if row else "unknown"
 
@@ -169,19 +171,19 @@ class HeldHistory:
             if self.states[place] == "gone":
                 self._hide_unknown_replies()
 
-    async def _keep_receipts(self) -> None:
-        """Store the missing receipts of the held messages that are stored or gone, however they were matched."""
+    async def _keep_markers(self) -> None:
+        """Store the missing markers of the client messages that are stored or gone, however they were matched."""
         wanted = {
-            place: self._make_receipt(place)
+            place: self._make_marker(place)
             for place, (message, row) in enumerate(zip(self._messages, self.matches, strict=True))
-            if message.ref and self.states[place] != "unknown" and (row or not self._receipts.has_receipt(place))
+            if message.ref and self.states[place] != "unknown" and (row or not self._markers.has_marker(place))
         }
         if not wanted:
             return
 
-        # Receipts alone must not bring back a person who was erased.
+        # Markers alone must not bring back a person who was erased.
         if any(self.matches) or (any(message.was_stored for message in self._messages) and await self._has_memory()):
-            await self._receipts.store_missing(wanted)
+            await self._markers.store_missing(wanted)
 
     async def _collect_gone_texts(self, end: int) -> dict[str, str]:
         """Return, by message id, the texts before a place that a new reply may not repeat unless they have expired."""
@@ -197,14 +199,14 @@ class HeldHistory:
                 texts[identifier] = f"{texts[identifier]}\n{message.text}" if identifier in texts else message.text
 
         # Usually they have all expired, and asking the sequencer costs far less than comparing their texts.
-        await self._receipts.have_expired(expirable_ids)
-        return {identifier: text for identifier, text in texts.items() if identifier not in self._receipts.expired_ids}
+        await self._markers.have_expired(expirable_ids)
+        return {identifier: text for identifier, text in texts.items() if identifier not in self._markers.expired_ids}
 
     async def _find_follow_ups(self) -> None:
         """Count a reply as unknown again if it is new, and is gone only because its turn has expired."""
         for place in sorted(self._hidden_by):
             ids = self._list_expirable_ids(place)
-            if ids and self._is_newer_than_its_turn(place) and await self._receipts.have_expired(ids):
+            if ids and self._is_newer_than_its_turn(place) and await self._markers.have_expired(ids):
                 del self._hidden_by[place]
                 self._follow_ups.add(place)
                 self.states[place] = "unknown"
@@ -227,21 +229,23 @@ class HeldHistory:
     def _list_expirable_ids(self, place: int) -> list[str]:
         """Return the ids whose expiry would explain why a message is gone. An empty list means that it was removed."""
         cause = self._hidden_by.get(place, place)
-        return [] if self.matches[cause] else self._receipts.list_expirable_ids(cause)
+        return [] if self.matches[cause] else self._markers.list_expirable_ids(cause)
 
     def _match(self) -> None:
         """Set `matches` and `states` from the rows that were read. It does no I/O, so it can run in a thread."""
-        held = [
-            message.model_copy(update={"was_stored": True}) if self._receipts.has_receipt(place) else message
+        messages = [
+            message.model_copy(update={"was_stored": True}) if self._markers.has_marker(place) else message
             for place, message in enumerate(self._messages)
         ]
-        self.matches = match_messages(held, self.rows)
-        for place in find_erased_edits(held, self.matches):
+        self.matches = match_messages(messages, self.rows)
+        for place in find_erased_edits(messages, self.matches):
             self.matches[place] = None
-            held[place] = held[place].model_copy(update={"was_stored": True})
+            messages[place] = messages[place].model_copy(update={"was_stored": True})
 
         undone_ids = _find_near_undo(self.rows)
-        self.states = [_find_state(message, row, undone_ids) for message, row in zip(held, self.matches, strict=True)]
+        self.states = [
+            _find_state(message, row, undone_ids) for message, row in zip(messages, self.matches, strict=True)
+        ]
         self._hide_unknown_replies()
 
     async def _read_end(self, *, newest_first: bool) -> list[MessageRow]:
@@ -293,20 +297,20 @@ class HeldHistory:
         await abandon(self._ports, self._ctx, left)
 
     async def _store(self, place: int, question: MessageRow | None) -> None:
-        """Store a message under a key of its ref. That stops concurrent calls, and outlives the receipts by a day.
+        """Store a message under a key of its ref. That stops concurrent calls, and outlives the markers by a day.
 
         A reply that echoes an undone or erased text is withdrawn.
         """
         message = self._messages[place]
         new = message.model_copy(update={"metadata": {**(message.metadata or {}), REF: message.ref}})
-        key = proposal_id("held", self._chat.agent or "", self._chat.invoker or "", self._receipts.make_digest(place))
+        key = proposal_id("held", self._chat.agent or "", self._chat.invoker or "", self._markers.make_digest(place))
         keyed_ctx = replace(self._ctx, idempotency_key=key)
         try:
             rows = await store_messages(self._ports, keyed_ctx, self._chat, [new], question and question["id"])
         except ServiceError as error:
             if error.reason is not Reason.KEY_REUSED:
                 raise
-            rows = await self._receipts.look_up([place])  # A concurrent call has stored it with other fields.
+            rows = await self._markers.look_up([place])  # A concurrent call has stored it with other fields.
 
         self.matches[place] = row = next(iter(rows), None)
         self.states[place] = "stored" if row else "gone"
@@ -322,19 +326,19 @@ class HeldHistory:
         owner = Filter(self._chat.agent, self._chat.invoker)
         return bool(await self._ports.queries.memories(self._ctx.tenant, owner, 0, 1))
 
-    def _make_receipt(self, place: int) -> Receipt:
-        digest = self._receipts.make_digest(place)
+    def _make_marker(self, place: int) -> SyncMarker:
+        digest = self._markers.make_digest(place)
         if row := self.matches[place]:
-            return Receipt(digest, row["id"], withdrawn=self.states[place] == "gone")
+            return SyncMarker(digest, row["id"], withdrawn=self.states[place] == "gone")
         ids = self._list_expirable_ids(place)
         if len(ids) != 1:
-            return Receipt(digest)
-        return Receipt(digest, ids[0], expired=ids[0] in self._receipts.expired_ids)
+            return SyncMarker(digest)
+        return SyncMarker(digest, ids[0], expired=ids[0] in self._markers.expired_ids)
 
 
 async def discard_refs(ports: Ports, ctx: Context, chat: Filter, refs: Sequence[str]) -> None:
     """Abandon the messages with these refs. A history that has lost its first turn shows no fork by itself."""
-    found = await HeldReceipts(ports, ctx, chat, refs).find_rows(refs)
+    found = await HistoryMarkers(ports, ctx, chat, refs).find_rows(refs)
     rows = [row for rows in found for row in rows if row["group"] == chat.group and not row.get("withdrawn")]
     await abandon(ports, _drop_key(ctx), rows)
 
@@ -380,7 +384,7 @@ def _find_state(message: HeldMessage, row: MessageRow | None, undone_ids: set[st
 
 
 def _is_question(message: HeldMessage) -> bool:
-    """Tell whether a held message begins a turn."""
+    """Tell whether a client message begins a turn."""
     return message.role == "user" and message.text != NO_WORDS
 
 
