@@ -13,11 +13,11 @@ from typing import NamedTuple
 _SLOWEST_BYTES_PER_SECOND = 4 << 10
 _RECORD_OVERHEAD_BYTES = 200  # for the key and the headers
 _SILENCE_SECONDS = 3.0
-"""A broker counts as unreachable if it has neither acknowledged nor throttled for this long."""
+"""A broker is considered unreachable after this long without an acknowledgement or a throttle response."""
 
 
 class BrokerState(NamedTuple):
-    """Whether the client has a connection, and for how many more seconds a broker throttles the client."""
+    """Whether the client is connected, and how many more seconds it will be throttled for."""
 
     is_connected: bool
     throttle_seconds: float
@@ -37,7 +37,7 @@ class Backpressure:
         self._progressed_at = now
 
     def must_wait(self, commands: int, size: int, broker: BrokerState, now: float) -> bool:
-        """Tell whether to wait, given the number of unacknowledged commands and their size in bytes."""
+        """Return whether to wait, given the number of unacknowledged commands and their size in bytes."""
         if broker.throttle_seconds:
             self._throttled_until = max(self._throttled_until, now + broker.throttle_seconds)
         if broker.throttle_seconds > self._max_throttle_seconds:

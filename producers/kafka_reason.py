@@ -1,3 +1,3 @@
-"""The released name of `mnemolog.producers.kafka_connections`."""
+"""A compatibility alias for `mnemolog.producers.kafka_connections`."""
 
-from mnemolog.producers.kafka_connections import *  # noqa: F403 -- everything keeps its old address
+from mnemolog.producers.kafka_connections import *  # noqa: F403 -- re-export all names

@@ -1,11 +1,11 @@
-"""Decide where to read next in one partition of `memory.outcomes`, which has the outcomes of all publishers.
+"""Choose where to read next in a partition of `memory.outcomes`, which all publishers share.
 
     offsets    oldest ........ [read] ........ [read] .......|.......... end
                                                    <- slowly  start ->
 
 1. An outcome is written after its command. So its search starts at the timestamp that the broker gave the command.
-2. Each record that is read is offered to all receipts, so every search skips the ranges that have been read.
-3. Two brokers' clocks may differ. So while a search finds nothing, its start moves back at a fixed rate.
+2. Every record that is read is checked against all receipts, so searches skip ranges that were already read.
+3. Broker clocks may differ, so the start of an unsuccessful search moves backwards at a fixed rate.
 
 An *outcome* says whether a command was accepted. A *receipt* is the publisher's handle for a command that it has sent.
 """
@@ -20,14 +20,14 @@ from mnemolog.producers.receipt import Receipt
 
 _REWIND_RECORDS_PER_SECOND = 1_000
 _NEARBY_MS = 200
-"""So short a stretch is read through, which saves a busy publisher two requests for each outcome."""
+"""Gaps this short are simply read, which saves a busy publisher two requests per outcome."""
 _MAX_RANGES = 100
 """Beyond this, the oldest range is dropped. At worst it is read again, which has no effect."""
 
 
 @dataclass(slots=True)
 class _Search:
-    """The offset at which one receipt's search began, and the time that it has waited, which moves that back."""
+    """Where the search for a receipt started, and how long it has waited. Waiting moves the start backwards."""
 
     start: int
     waited_seconds: float = 0.0
@@ -35,7 +35,7 @@ class _Search:
 
 @dataclass(slots=True)
 class _Lookup:
-    """The offset of the time `first_ms`. From there, the records up to `last_ms` have been read."""
+    """The offset for timestamp `first_ms`. All records from there up to `last_ms` have been read."""
 
     offset: int
     first_ms: int
@@ -43,7 +43,7 @@ class _Lookup:
 
 
 class OutcomePartition:
-    """What has been read of a partition, and where the search for each receipt stands. Not thread-safe."""
+    """Tracks which offsets of a partition have been read, and the search for each receipt. Not thread-safe."""
 
     def __init__(self, oldest: int, fetch_offset: Callable[[int], int]) -> None:
         """Nothing before the offset `oldest` is read. `fetch_offset` asks the broker for the offset of a time in ms."""
@@ -77,10 +77,10 @@ class OutcomePartition:
             else:
                 merged.append(read)
         if len(merged) > _MAX_RANGES:
-            del merged[1 if offsets.start in merged[0] else 0]  # never the range that a search is extending
+            del merged[1 if offsets.start in merged[0] else 0]  # keep the range that is being extended
         self._read = merged
 
-        # If all is read from the last lookup up to here, that lookup also serves the commands sent until `last_ms`.
+        # If everything since the last lookup has been read, it can be reused for commands sent up to `last_ms`.
         if self._lookup is not None and self._skip_read(self._lookup.offset) == offsets.stop:
             self._lookup.last_ms = max(self._lookup.last_ms, last_ms)
 

@@ -1,11 +1,11 @@
 """Sign commands with a key file from `mnemolog keys create --json` (ADR 0016).
 
 1. Each command is signed by the key, and contains the grant that proves who the key belongs to.
-2. A grant expires. If the file names a server (`url`), the next grant is requested after half of its lifetime, then
-   every minute until the server answers. Publishing only waits for it if the old grant has expired.
-3. This needs the library `cryptography` (the extra `audit`).
+2. Grants expire. If the file has a `url`, renewal starts halfway through the grant's lifetime and is retried every
+   minute. Publishing only waits for renewal if the old grant has expired.
+3. Signing requires the `cryptography` package (the `audit` extra).
 
-A *grant* is the key's certificate: an authority's signed word that the key may sign for a tenant as an actor.
+A *grant* is a certificate stating that the key may sign for a given tenant and actor.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class KeyFile:
 
 
 class Signer:
-    """Signs commands as the actor of a key. Thread-safe."""
+    """Signs commands on behalf of a key's actor. Thread-safe."""
 
     def __init__(self, key: KeyFile, *, renew: Renew | None = None, clock: Callable[[], int] | None = None) -> None:
         """Set up a signer. `renew` returns the next grant, by default from the file's server. `clock` is in µs.
@@ -150,7 +150,7 @@ class Signer:
 
 
 def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
-    """Return tenant and actor of a publisher that signs: those of its key. Raises Invalid if others are given."""
+    """Return the signing key's tenant and actor. Raises Invalid if the caller specified different ones."""
     if (tenant or signer.tenant, actor or signer.actor) != (signer.tenant, signer.actor):
         message = (
             f"the key can only sign for tenant {signer.tenant} as {signer.actor}; leave out tenant"
@@ -161,7 +161,7 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
 
 
 def renewed(key: KeyFile, url: str = "") -> str:
-    """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Unavailable, Invalid."""
+    """Fetch a new grant for a key from a mnemolog server. Raises NotAllowed, Unavailable or Invalid."""
     server = ServerConnection(url or key.url, Credentials())
     timestamp = to_text(_read_clock())
     request = {

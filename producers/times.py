@@ -1,4 +1,4 @@
-"""Convert the times that a Python program has into the ISO 8601 text that events and commands carry."""
+"""Convert Python dates and times to the ISO 8601 strings used in events and commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The interface behind a publisher. It is implemented for Kafka, for HTTP, and in the runtime for a data folder."""
+"""The transport interface behind a publisher, with implementations for Kafka, HTTP and embedded mode."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ class Transport(Protocol):
         ...
 
     def flush(self) -> Sequence[Receipt]:
-        """Wait until all commands are stored or given up; return those given up since the last flush."""
+        """Wait until all commands are stored or have failed, and return the failures since the last flush."""
         ...
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
-        """Receive outcomes until all these receipts have theirs, or until the monotonic `deadline`."""
+        """Receive outcomes until every receipt has one, or until the monotonic `deadline`."""
         ...
 
     def close(self) -> None:
@@ -33,6 +33,6 @@ class Transport(Protocol):
 
 
 def can_buffer(transport: Transport, prepared: PreparedCommand) -> bool:
-    """Return whether `send` would return without waiting. A transport says so with an optional method of this name."""
+    """Return whether `send` would return immediately. Transports may implement `can_buffer` to report this."""
     method = getattr(transport, "can_buffer", None)
     return method is not None and method(prepared)

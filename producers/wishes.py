@@ -1,3 +1,3 @@
-"""The released name of `mnemolog.producers.prepared_commands`."""
+"""A compatibility alias for `mnemolog.producers.prepared_commands`."""
 
-from mnemolog.producers.prepared_commands import *  # noqa: F403 -- everything keeps its old address
+from mnemolog.producers.prepared_commands import *  # noqa: F403 -- re-export all names

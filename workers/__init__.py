@@ -1,1 +1,1 @@
-"""Workers: decide commands into facts, store both, and propose commands of their own, such as retention."""
+"""Workers that turn commands into facts, store both, and run background jobs such as retention."""

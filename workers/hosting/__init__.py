@@ -1,1 +1,1 @@
-"""Hosting of workers: partition assignment, and the Faust process that runs them."""
+"""Partition assignment, and the Faust process that hosts the workers."""

@@ -1,7 +1,7 @@
-"""Flap damping for the probes of a store.
+"""Flap damping for store health probes.
 
-An overloaded server fails some probes of each worker by chance. If the last probe alone counted, the partitions would
-follow whichever worker was lucky. So a store that fails again soon after a recovery counts as lost until it is steady.
+An overloaded server fails probes at random. If only the last probe counted, partitions would keep moving to whichever
+worker was lucky. A store that fails again soon after recovering is therefore treated as down until it is stable.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Mapping
 _RELAPSE_SECONDS = 20.0
 """A store flaps if it answers between two failures that are at most this far apart."""
 _HOLD_SECONDS = 60.0
-"""How long a store that flaps must answer every probe."""
+"""How long a flapping store must pass every probe to be considered stable."""
 
 
 class FlapDamper:
-    """Turns the results of probes into `errors`, the error of each partition whose store counts as lost."""
+    """Smooths probe results. `errors` contains the error for each partition whose store is considered down."""
 
     def __init__(self) -> None:
         self.errors: Mapping[int, str] = {}
@@ -24,7 +24,7 @@ class FlapDamper:
         self._is_flapping = False
 
     def record(self, errors: Mapping[int, str], now: float) -> None:
-        """Add the result of a probe that has ended at `now`, in seconds."""
+        """Record the result of a probe that finished at `now` (seconds)."""
         quiet_seconds = now - self._failed_at
         if quiet_seconds > _HOLD_SECONDS:
             self._is_flapping = False

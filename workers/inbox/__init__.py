@@ -1,1 +1,1 @@
-"""The inbox: a topic that takes commands under any key, and the router that forwards them to their partitions."""
+"""The inbox topic, which accepts commands with any key, and the router that forwards them to the right partition."""

@@ -53,7 +53,7 @@ async def fetch_commits(cluster: Cluster) -> dict[int, OffsetAndMetadata]:
 
 
 async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
-    """Return each partition's first unforwarded offset; empty if there is no inbox. Raises Unavailable."""
+    """Return each partition's first unforwarded offset, or {} if there is no inbox. Raises Unavailable."""
     if not await has_inbox(cluster):
         return {}
     return {partition: commit.offset for partition, commit in (await fetch_commits(cluster)).items()}
@@ -62,7 +62,7 @@ async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
 async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range] | None:
     """Wait at most `seconds` for the inbox's current records to be forwarded; return the remainder by partition.
 
-    Acknowledged records count even if they lie behind an open transaction. Returns None if the topic cannot be seen.
+    Acknowledged records that are blocked by an open transaction are included. Returns None if the topic is not visible.
     Raises Unavailable.
     """
     async with _open_admin(cluster) as admin:

@@ -1,1 +1,1 @@
-"""The log of commands and facts: in memory, in SQLite, and on Kafka."""
+"""Storage for the log of commands and facts, on SQLite or Kafka."""

@@ -1,4 +1,4 @@
-"""Unpack fetched record batches, tolerating those on which aiokafka fails.
+"""Unpack fetched record batches, including those that aiokafka cannot handle.
 
 1. Brokers accept a header name that is not UTF-8, but aiokafka rejects the whole batch, so no consumer could get past
    it. Here the name is replaced by `UNREADABLE_HEADER`, and the reader decides how to handle the record.
@@ -24,7 +24,7 @@ _RECORD_COUNT = slice(57, 61)  # the position of the number of records
 
 
 class TolerantRecords:
-    """The batches of one fetch, in place of aiokafka's `MemoryRecords`."""
+    """A replacement for aiokafka's `MemoryRecords` that contains the batches from one fetch."""
 
     def __init__(self, fetched: bytes) -> None:
         """Wrap the fetched bytes, without unpacking them."""
@@ -34,7 +34,7 @@ class TolerantRecords:
         self.size_in_bytes = self._batches.size_in_bytes
 
     def has_next(self) -> bool:
-        """Tell whether another batch is to be unpacked."""
+        """Return whether there is another batch to unpack."""
         return self._unpacked_bytes < READ_BYTES and bool(self._batches.has_next())
 
     def next_batch(self) -> Any:
@@ -51,9 +51,9 @@ class TolerantRecords:
 
 
 class _TolerantBatch:
-    """A batch that is unpacked by the client's compiled code, and once more in Python if that fails."""
+    """A batch that falls back to the pure Python decoder if aiokafka's compiled decoder fails."""
 
-    is_control_batch = False  # so that an emptied marker passes as a batch without records (rule 3)
+    is_control_batch = False  # treat an emptied marker as an empty batch (rule 3)
 
     def __init__(self, batch: Any, packed: memoryview, count_bytes: Callable[[int], None]) -> None:
         self._batch = batch
@@ -75,7 +75,7 @@ class _TolerantBatch:
 
 
 class _TolerantBytes(bytearray):
-    """The bytes of a batch. The client decodes only the names of headers from them."""
+    """Batch bytes that tolerate invalid UTF-8. aiokafka only decodes header names from them."""
 
     def __getitem__(self, index: Any) -> Any:
         part = super().__getitem__(index)

@@ -1,4 +1,4 @@
-"""Broker connections that detect errors which aiokafka overlooks, and send no records after they were closed.
+"""Broker connections that detect errors aiokafka misses, and never send records after being closed.
 
 `kafka_patches` makes every client use them.
 """
@@ -23,7 +23,7 @@ _silenced: WeakSet[AIOKafkaClient] = WeakSet()
 
 
 def silence_client(client: AIOKafkaClient) -> None:
-    """Close a client's connections for good. Its tasks would otherwise connect again, and send what they hold."""
+    """Permanently close a client's connections. Otherwise its tasks would reconnect and send buffered records."""
     _silenced.add(client)
     for connection in list(client._conns.values()):  # noqa: SLF001 -- its `close` waits for a task first
         connection.close(CloseReason.SHUTDOWN)
@@ -31,14 +31,14 @@ def silence_client(client: AIOKafkaClient) -> None:
 
 async def open_connection(host: str, port: int, **options: Any) -> AIOKafkaConnection:
     """Connect to a broker, in place of aiokafka's `create_conn`."""
-    # A client passes `on_close` for each connection that it keeps.
+    # Clients pass `on_close` only for long-lived connections.
     connection = (_KeptConnection if "on_close" in options else _BootstrapConnection)(host, port, **options)
     await connection.connect()
     return connection
 
 
 class _Connection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no types
-    """A connection that does not write after a reset. uvloop would raise RuntimeError, which ends a client for good."""
+    """A connection that never writes after a reset, because uvloop's RuntimeError would kill the client."""
 
     def send(self, request: object, **options: Any) -> Any:
         self._close_if_lost()
@@ -54,7 +54,7 @@ class _Connection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has no 
 
 
 class _BootstrapConnection(_Connection):
-    """The connection on which a starting client asks for the brokers."""
+    """The connection that a client uses to discover brokers at startup."""
 
     async def send(self, request: object, **options: Any) -> Any:
         try:
@@ -69,17 +69,17 @@ class _BootstrapConnection(_Connection):
 
 
 class _KeptConnection(_Connection):
-    """A connection of a client that has started.
+    """A long-lived connection, used once the client has started.
 
-    After an ordinary close, the kernel goes on sending a socket's bytes for minutes. So a connection with unanswered
-    records is reset instead, also if the process is killed.
+    After a normal close, the kernel can keep sending buffered data for minutes. A connection with unacknowledged
+    records is therefore reset instead, even if the process is killed.
     """
 
     _has_produced = False
 
     def send(self, request: object, **options: Any) -> Any:
         """Write the request at once, as aiokafka's own `send` does, and return an awaitable for the response."""
-        # The callback is a bound method of the client, which a connection has no other way to reach.
+        # The callback is a bound method, and is the only way to reach the client from here.
         if getattr(self._on_close_cb, "__self__", None) in _silenced:
             message = "the client is closed"
             raise KafkaConnectionError(message)
@@ -103,7 +103,7 @@ class _KeptConnection(_Connection):
         if self._writer.is_closing():
             return
         if sock := self._writer.get_extra_info("socket"):
-            with suppress(OSError):  # The connection is lost already.
+            with suppress(OSError):  # The connection is already lost.
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
 
 

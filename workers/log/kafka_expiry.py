@@ -1,4 +1,4 @@
-"""Query the offsets that a topic still has, and delete old records ahead of the topic's retention."""
+"""Query a topic's retained offsets, and delete old records before Kafka's retention does."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 
 async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -> list[range]:
-    """Return the offsets that each partition has, committed or not; with `until` (µs), those written by then.
+    """Return each partition's offset range, including uncommitted records, optionally up to the time `until` (µs).
 
     Raises Unavailable.
     """
@@ -43,9 +43,9 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
 
 
 async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: Mapping[int, int]) -> None:
-    """Delete the records written up to the timestamp `until` (µs), as far as they have been handled.
+    """Delete records that were written up to `until` (µs) and have already been processed.
 
-    `handled_offsets` has the offset below which each partition is handled. A partition without one keeps everything.
+    `handled_offsets` gives each partition's first unprocessed offset. Partitions that are not listed keep everything.
     Raises Unavailable.
     """
     old_ranges = await fetch_ranges(cluster, topic, until)
@@ -72,6 +72,6 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
 
 
 async def _count_partitions(consumer: AIOKafkaConsumer, topic: str) -> int:
-    """Return a topic's partition count, fresh from a broker: the inbox may have any number, and gain more any time."""
+    """Fetch a topic's current partition count from a broker, since the inbox can gain partitions at any time."""
     metadata = await consumer._client.fetch_all_metadata()  # noqa: SLF001 -- the consumer offers only what it has cached
     return len(metadata.partitions_for_topic(topic) or ())

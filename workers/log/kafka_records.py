@@ -1,8 +1,8 @@
-"""Convert between Kafka's records (bytes, lists) and those of the ports (texts, mappings).
+"""Convert between Kafka records and the record types used by the ports.
 
-1. Anybody may publish commands, so a command is read whatever it contains: invalid UTF-8 in a header must not stop a
-   partition (guarantee 10).
-2. Facts must be exactly what the sequencer wrote, or the read fails: their links cover these very texts.
+1. Anyone can publish commands, so decoding a command never fails. Invalid UTF-8 in a header must not block a partition
+   (guarantee 10).
+2. Facts are decoded strictly, because the hash chain covers the exact text that the sequencer wrote.
 3. Kafka's timestamps are in milliseconds, ours in µs.
 """
 
@@ -53,19 +53,19 @@ class ProducedRecord(NamedTuple):
 
 
 def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
-    """Return headers in the form that Kafka's client takes, in the same order."""
+    """Convert headers to the Kafka client's format, preserving their order."""
     return [(name, text.encode()) for name, text in headers.items()]
 
 
 def command_of(record: FetchedRecord) -> CommandRecord:
-    """Convert a record of the command topic, whoever wrote it. Its timestamp is the broker's (LogAppendTime)."""
+    """Convert a record from the command topic, using the broker's timestamp (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
     headers = {name: raw[:_HEADER_BYTES].decode("utf-8", "replace") if raw else "" for name, raw in record.headers}
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
 
 
 def fact_of(record: FetchedRecord) -> FactRecord:
-    """Convert a record of the fact topic. Raises Corrupt if it is not valid UTF-8: no sequencer has written it."""
+    """Convert a record from the fact topic. Raises Corrupt for invalid UTF-8, which sequencers never write."""
     try:
         key = (record.key or b"").decode()
         headers = {name: raw.decode() if raw else "" for name, raw in record.headers}
@@ -84,17 +84,17 @@ def _make_encoding_error(record: FetchedRecord) -> Corrupt:
 
 
 def outcome_of(record: FetchedRecord) -> tuple[int, OutcomeRecord]:
-    """Convert a record of the outcome topic; return its offset, too."""
+    """Convert a record from the outcome topic, and return it with its offset."""
     return record.offset, OutcomeRecord((record.key or b"").decode("utf-8", "replace"), record.value or b"")
 
 
 def encode_dead_letter(letter: DeadLetter) -> ProducedRecord:
-    """Return the record of a dead letter."""
+    """Encode a dead letter as a Kafka record."""
     return ProducedRecord(letter.key.encode(), canonical_json.dumps({"reason": letter.reason}), [])
 
 
 def decode_dead_letter(record: FetchedRecord) -> DeadLetter | None:
-    """Return a dead letter, or None for a record that another program has sent to their topic."""
+    """Decode a dead letter, or return None if the record was written by some other program."""
     try:
         key = (record.key or b"").decode()
         value = canonical_json.loads(record.value or b"")
@@ -105,7 +105,7 @@ def decode_dead_letter(record: FetchedRecord) -> DeadLetter | None:
 
 
 def group_by_topic(transaction: Transaction) -> dict[str, list[ProducedRecord]]:
-    """Return the records of a transaction by topic; those of the fact topic in the order that the port promises.
+    """Group a transaction's records by topic, ordering the fact records as the `Log` port requires.
 
     A transaction without facts and tombstones always gets a control record. Without any record, nothing would be sent,
     and the sequencer would not notice that it has been fenced.

@@ -1,4 +1,4 @@
-"""Read the newest records of a topic, of all its partitions, as `tail -f` does."""
+"""Follow the newest records across all partitions of a topic, like `tail -f`."""
 
 from __future__ import annotations
 

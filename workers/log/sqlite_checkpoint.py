@@ -1,11 +1,11 @@
-"""Checkpoint SQLite's write-ahead log in a thread of its own, so that no commit has to.
+"""Checkpoint SQLite's write-ahead log in a background thread, so that commits do not have to.
 
 SQLite checkpoints within the commit that makes the log long enough. That commit then waits until pages all over the
 file are written and flushed. This thread does the same work in small steps:
 
 1. A passive checkpoint writes the pages and blocks nobody. Commits made meanwhile are left for the next one.
-2. The file is flushed here, too. SQLite flushes it only after a checkpoint that left nothing over, which never happens
-   under load; then one commit would have to flush everything.
+2. The thread also flushes the file. SQLite only does so after a complete checkpoint, which never happens under load, so
+   one commit would eventually have to flush everything.
 3. Most versions of SQLite before 3.51.3 may lose pages if a commit restarts the log while a checkpoint begins
    (https://sqlite.org/wal.html#walresetbug). With those, every checkpoint holds the write lock, and commits wait for
    it.
@@ -22,12 +22,12 @@ from pathlib import Path
 
 _log = logging.getLogger(__name__)
 _EVERY = 120
-"""Rows between checkpoints: some hundred pages. With more, a commit at the same time would wait for the disk."""
+"""The number of rows between checkpoints (a few hundred pages). Larger steps would make concurrent commits wait."""
 _ERASED_ROW_WEIGHT = 10
-"""An erased row counts as many new ones: new rows share pages, erased ones are scattered."""
+"""Erased rows are weighted more heavily, because they are scattered across pages while new rows share them."""
 _DESCRIPTORS = Path("/dev/fd")
 _SALT = slice(16, 24)
-"""Where the header of a write-ahead log has its salts, which change when it restarts."""
+"""The position of the salts in the write-ahead log's header. They change whenever the log restarts."""
 
 
 def can_checkpoint_concurrently(version: tuple[int, ...] = sqlite3.sqlite_version_info) -> bool:
@@ -36,7 +36,7 @@ def can_checkpoint_concurrently(version: tuple[int, ...] = sqlite3.sqlite_versio
 
 
 def checkpoint_wal(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
-    """Checkpoint the write-ahead log while holding the write lock; return whether all its pages were copied.
+    """Checkpoint the write-ahead log while holding the write lock and return whether all its pages were copied.
 
     `locking` is another connection to the same file: one connection cannot hold the write lock and checkpoint.
     """
@@ -71,9 +71,9 @@ def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Conne
 
 
 def _read_salt(log: Path) -> bytes:
-    """Return the salts of a write-ahead log, which change when it restarts; nothing if it is empty.
+    """Return the write-ahead log's salts, which change on every restart, or b"" if the log is empty.
 
-    Reading the file is safe: SQLite has no locks on it.
+    This is safe because SQLite holds no locks on that file.
     """
     try:
         with log.open("rb") as file:
@@ -88,13 +88,14 @@ class CheckpointThread:
     def __init__(self, connect: Callable[[], sqlite3.Connection], path: Path, *, beside: bool | None = None) -> None:
         """Set up the thread. `connect` opens a connection to the file at `path`, which any thread may use.
 
-        `beside` says whether to checkpoint while others commit; by default, if this version of SQLite allows it.
+        `beside` allows checkpoints to run concurrently with commits. It defaults to whether this SQLite version
+        supports that.
         """
         self._connect = connect
         self._path = path
         self._beside = can_checkpoint_concurrently() if beside is None else beside
         self.damage: sqlite3.DatabaseError | None = None
-        """The error if the file is damaged. The thread has ended then, and the process must end, too."""
+        """Set if the file is damaged. In that case the thread has stopped, and the process must exit."""
         self._rows = 0
         self._due = threading.Event()
         self._stopping = False
@@ -136,7 +137,7 @@ class CheckpointThread:
                 try:
                     self._checkpoint(database, locking)
                 except (sqlite3.OperationalError, OSError) as error:
-                    # The next commit will meet the same error and report it to its caller.
+                    # The next commit will hit the same error and report it to its caller.
                     _log.warning(
                         "the write-ahead log cannot be checkpointed now: %s; if this persists, check the disk and its"
                         " free space",
@@ -156,15 +157,15 @@ class CheckpointThread:
 
 
 def open_on(path: Path) -> Iterator[int]:
-    """Yield the file descriptors that SQLite has open on a file; none if the system does not list them.
+    """Yield the descriptors that this process has open for a file, if the system can list them.
 
-    Do not open the file for this: closing it again would release SQLite's locks on it in this process.
+    The file must not be reopened, because closing it would release SQLite's locks in this process.
     """
     file_status = path.stat()
     for entry in _DESCRIPTORS.iterdir() if _DESCRIPTORS.exists() else ():
         try:
             descriptor_status = os.fstat(int(entry.name))
-        except OSError:  # closed since, such as the descriptor of the listing itself
+        except OSError:  # already closed, such as the directory's own descriptor
             continue
         if os.path.samestat(descriptor_status, file_status):
             yield int(entry.name)

@@ -1,4 +1,4 @@
-"""Delete old commands and outcomes from the embedded log, one by one, so that no write has to wait long."""
+"""Delete old commands and outcomes from the embedded log one at a time, to avoid blocking writes for long."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ DELETE FROM commands WHERE time NOT BETWEEN ? AND ? AND "offset" = (SELECT min("
 
 
 def shorten(database: sqlite3.Connection, oldest: str, kept_period: tuple[int, int], deadline: float) -> int:
-    """Delete the oldest row while its timestamp is outside `kept_period`, until `deadline`; return the count."""
+    """Delete the oldest rows that are outside `kept_period`, stopping at `deadline`, and return the count."""
     deleted_count = 0
     while database.execute(oldest, kept_period).rowcount:
         deleted_count += 1

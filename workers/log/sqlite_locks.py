@@ -1,12 +1,12 @@
-"""Keep SQLite's write-ahead log alive while this process uses it, whatever else the process opens.
+"""Stop other processes from removing SQLite's write-ahead log while this process is using it.
 
-SQLite shows that a database is in use by two POSIX locks. A process loses those as soon as it closes any descriptor of
-the file, which a program does when it searches or zips its own folder. Another process would then think itself alone:
-at its start it would empty the log's index (`-shm`), and at its end it would delete the log (`-wal`).
+SQLite uses two POSIX locks to signal that a database is in use. A process loses them as soon as it closes any
+descriptor for the file, for example after zipping its own folder. Another process would then assume it is alone, reset
+the index (`-shm`) on startup, and delete the log (`-wal`) on exit.
 
-So both locks are taken a second time as open file description locks. These belong to their descriptor, and other
-processes see them like SQLite's own. Windows needs none, because its locks always belong to their handle.
-The places of the locks are part of the file format: https://sqlite.org/walformat.html.
+We therefore take both locks again as open file description locks. These belong to their descriptor, and other processes
+see them like SQLite's own. Windows needs none, because its locks always belong to their handle. The lock offsets are
+part of the file format: https://sqlite.org/walformat.html.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class GuardedConnection(sqlite3.Connection):
 
     def guard(self, path: Path) -> None:
         """Take the locks unless the process has them. Call it after the first read, which creates the log's files."""
-        with _registry.mutex, suppress(OSError):  # without such locks, a holder still notices that its log is gone
+        with _registry.mutex, suppress(OSError):  # even without locks, a holder notices that its log is gone
             status = path.stat()
             identity = (status.st_dev, status.st_ino)
             database = _registry.databases.setdefault(identity, _OpenDatabase())
@@ -75,7 +75,7 @@ class GuardedConnection(sqlite3.Connection):
                 _lock(path, database)
 
     def close(self) -> None:
-        """Close the connection. The last one releases the locks first, or SQLite could not remove the log."""
+        """Close the connection. The last connection releases the locks first, so that SQLite can remove the log."""
         with _registry.mutex:
             guarded = self._guarded
             self._guarded = None
@@ -122,7 +122,7 @@ def _unlock(database: _OpenDatabase) -> None:
 def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
     import fcntl
 
-    # The fields of `struct flock` have another order on macOS than on Linux.
+    # macOS and Linux order the fields of `struct flock` differently.
     if sys.platform == "darwin":
         request = struct.pack("qqihh", start, length, 0, kind, os.SEEK_SET)
     else:

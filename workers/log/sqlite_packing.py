@@ -1,8 +1,8 @@
-"""Compress headers and outcomes in the embedded log: they mostly repeat constants and the record's own key.
+"""Compress headers and outcomes in the embedded log. They consist mostly of constants and the record's own key.
 
-The values of facts and commands stay as they are but for lists of ids (`given_packing`), so anybody can search the file
-for an erased text. Rows of format 1 have plain JSON, and are never rewritten. The dictionaries are part of the file's
-format: they must not change.
+Apart from lists of ids (`given_packing`), fact and command values stay uncompressed, so anyone can search the file for
+erased text. Format 1 rows contain plain JSON and are never rewritten. The dictionaries are part of the file format and
+must not change.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ REMEDY = "recover the data folder with `mnemolog repair`, or restore it from a b
 """The advice in every error about a damaged folder."""
 _PACKED = b"\x01"  # the first byte of a compressed value; plain JSON begins with "{"
 _WINDOW = -11
-"""Deflate without a header, looking back 2 KiB."""
+"""Raw deflate with a 2 KiB window."""
 # Preset dictionaries for deflate: fragments that most headers, and most outcomes, contain.
 _HEADERS = (
     b'","rules":"21062be71db69a4a97b389544e8cf491943022e4802bfc328f2f6718d84ecb99","ce_specversion"'  # the default
@@ -35,12 +35,12 @@ _OUTCOME = (
 
 
 def pack_headers(headers: Mapping[str, str], name: str) -> bytes:
-    """Return headers as they are stored. `name` is the key of their fact, or the id of their command."""
+    """Compress headers for storage. `name` is the fact's key or the command's id."""
     return _pack(canonical_json.dumps_without_fractions(headers), _HEADERS + name.encode())
 
 
 def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
-    """Return stored headers. Raises Corrupt."""
+    """Decode stored headers. Raises Corrupt."""
     try:
         text = stored if isinstance(stored, str) else _unpack(stored, _HEADERS + name.encode()).decode()
         return canonical_json.headers(text)
@@ -49,17 +49,17 @@ def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
 
 
 def unpack_value(stored: bytes | None) -> bytes | None:
-    """Return the value of a stored fact or command. After an edit by hand, it may be of any type."""
+    """Decode a stored fact or command value. A manually edited row may contain any type."""
     return unpack_given(stored) if isinstance(stored, bytes) else stored
 
 
 def pack_outcome(value: bytes) -> bytes:
-    """Return the value of an outcome as it is stored."""
+    """Compress an outcome for storage."""
     return _pack(value, _OUTCOME)
 
 
 def unpack_outcome(stored: bytes) -> bytes:
-    """Return the value of a stored outcome. Raises Corrupt."""
+    """Decompress a stored outcome. Raises Corrupt."""
     return _unpack(stored, _OUTCOME)
 
 

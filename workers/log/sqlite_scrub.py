@@ -1,14 +1,14 @@
 """Remove the copies of erased rows that SQLite leaves in unused parts of pages.
 
-`secure_delete` overwrites a row only where it is now. But SQLite moves rows to other pages when their neighbours
-change, and the old bytes stay in the unused part of the page, where somebody who reads the raw file could find them.
-`VACUUM` writes all pages anew from the existing rows, without such copies. Overwriting the bytes without SQLite would
-be faster, but a mistake there could cost the whole log.
+`secure_delete` only overwrites a row's current location. SQLite moves rows between pages as their neighbours change,
+and the old bytes remain visible in the raw file. `VACUUM` rebuilds every page without these copies. Overwriting the
+bytes directly would be faster, but a mistake could destroy the whole log.
 
 1. Every transaction that erases rows increments a counter in the table `slack`. So the file is rewritten only after an
    erasure, and the next process can finish the work of a killed process.
 2. Rewriting blocks all writes and needs twice the file's size in free space: the caller decides when.
-3. The table `scrubbed` has, for this file and for the vectors, the fact offset below which no erasure has left a trace.
+3. The `scrubbed` table stores two watermarks, for this file and for the vectors. Erasures below a watermark have left
+   no traces.
 """
 
 from __future__ import annotations
@@ -39,25 +39,25 @@ def needs_rewrite(database: sqlite3.Connection) -> bool:
 
 
 def read_watermark(database: sqlite3.Connection, place: str) -> int:
-    """Return the fact offset below which erasures have left nothing in a place."""
+    """Return the fact offset up to which a store has been scrubbed of erased data."""
     (below,) = database.execute("SELECT below FROM scrubbed WHERE place = ?", (place,)).fetchone() or (0,)
     return int(below)
 
 
 def write_watermark(database: sqlite3.Connection, place: str, below: int) -> None:
-    """Record that erasures below a fact offset have left nothing in a place."""
+    """Record the fact offset up to which a store has been scrubbed of erased data."""
     database.execute("INSERT OR REPLACE INTO scrubbed VALUES (?, ?)", (place, below))
 
 
 def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -> list[str]:
-    """Return the keys of the facts that were erased since a place was last scrubbed."""
+    """Return the keys of the facts erased since a store was last scrubbed."""
     # Only a tombstone has neither a stream nor a value. The column "offset" counts from 1, hence `>`.
     sql = 'SELECT key FROM facts WHERE stream IS NULL AND "offset" > ? AND value IS NULL LIMIT ?'
     return [key for (key,) in database.execute(sql, (read_watermark(database, place), limit))]
 
 
 def estimate_rewrite_seconds(path: Path) -> float:
-    """Return about how many seconds rewriting a file takes."""
+    """Estimate how many seconds it would take to rewrite a file."""
     return path.stat().st_size / _BYTES_A_SECOND
 
 

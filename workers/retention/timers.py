@@ -24,7 +24,7 @@ from mnemolog.domain.values.times import SECOND
 _GIVEN_CHECK_SECONDS = 3_600.0
 """The delay before a kept shared memory is checked again."""
 _RANGE_FACTS = 20
-"""Facts that a proposal erases at once; the eraser removes the rest."""
+"""The number of facts that one proposal erases. The eraser removes the rest."""
 _PAGE_RECORDS = 1_000
 
 Due = DueTimer | HiddenRecord
@@ -46,7 +46,10 @@ class TimerStep(NamedTuple):
         return record.tenant, f"erased {record.kind}" if isinstance(record, HiddenRecord) else self.kind
 
     async def list_commands(self) -> AsyncIterator[tuple[Due, Command]]:
-        """Yield the step's records with their commands. The caller must not send them, as that shifts the pages."""
+        """Yield each due record with its command.
+
+        Do not send the commands while iterating, as that shifts the pages.
+        """
         skip = 0
         while records := await self.read(skip, _PAGE_RECORDS):
             skip += len(records)
@@ -100,7 +103,7 @@ class TimerPlan:
         return timers
 
     async def _keep_given_memories(self, timers: Sequence[DueTimer]) -> None:
-        """Postpone the erasure of the retired shared memories that are evidence of what a user was told."""
+        """Postpone erasing retired shared memories that are evidence of what a user was told."""
         unchecked = [timer for timer in timers if timer.is_shared and timer not in self._kept_until]
         evidence: set[str] = set()
         for tenant in {timer.tenant for timer in unchecked}:

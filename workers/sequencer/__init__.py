@@ -1,1 +1,1 @@
-"""The sequencer: decides commands and writes the facts that follow from them, with one writer for each partition."""
+"""The sequencer, which decides commands and writes the resulting facts. Each partition has a single writer."""

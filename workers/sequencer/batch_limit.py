@@ -9,7 +9,7 @@ from __future__ import annotations
 BATCH = 500  # the most commands in one transaction
 _FAST_SECONDS = 2.0
 _SLOW_SECONDS = 15.0
-"""Half of Kafka's transaction timeout. After such a slow commit, the limit shrinks before a transaction is aborted."""
+"""Half of Kafka's transaction timeout. Slower commits shrink the limit before transactions start to be aborted."""
 
 
 class BatchLimit:
@@ -21,7 +21,7 @@ class BatchLimit:
         """The number of failed transactions since the limit was last at its maximum."""
 
     def record_failure(self, commands: int) -> None:
-        """Shrink the limit after a batch of this size has failed. Each try can cost a timeout, so the step is large."""
+        """Shrink the limit after a failed batch. The step is large, because each attempt may cost a timeout."""
         if commands:
             self.commands = max(1, commands // 4)
             self.failures += 1

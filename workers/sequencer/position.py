@@ -21,13 +21,13 @@ from mnemolog.domain.values.records import CommandRecord
 
 @dataclass(slots=True)
 class CommandIntake:
-    """Admits one partition's commands; `holes` counts the offsets that were skipped."""
+    """Selects the commands to decide in one partition. `holes` counts the skipped offsets."""
 
     holes: int = 0
-    _sought: int = -1  # the offset after the gap that the last read has shown (rule 3)
+    _sought: int = -1  # the offset after the gap seen in the last read (rule 3)
 
     def admit(self, following: int, first: int, records: Sequence[CommandRecord]) -> list[CommandRecord] | None:
-        """Return the records to decide now; None if the log must be read again from `following`.
+        """Return the records to decide now, or None if the log must be read again from `following`.
 
         `following` is the position, and `first` the lowest offset that the log still has. A gap in the offsets is
         skipped only if a second read shows it again. Raises Corrupt if commands were lost unread.
@@ -54,7 +54,7 @@ class CommandIntake:
 
 
 def lost_commands(first: int, following: int) -> Corrupt:
-    """Return the error for a log that starts at `first` while commands from `following` on are undecided."""
+    """Build the error for a log that starts at `first`, beyond the next undecided offset `following`."""
     return Corrupt(
         f"the command log starts at offset {first}, but the next command to process is at {following}: "
         "unread commands have been deleted; to continue without them, "

@@ -1,11 +1,11 @@
-"""A standby: fold the facts of a partition that another process owns, so that a take-over has little to replay.
+"""Follow a partition that another process owns, so that there is little to replay when taking it over.
 
 1. The standby only reads the log, and gives its state to the sequencer that takes over in this process.
 2. Each read begins with the last record of the previous read. If that record is gone, the log may have been truncated
    and grown again, so the state is rebuilt.
 3. The standby saves as often as an owner, so an erasure reaches its snapshot just as soon.
-4. It also saves when the facts stop coming. If the owner has failed, that save is done while the group finds out, and
-   does not fall due during the take-over.
+4. It also saves when facts stop arriving. If the owner has failed, this save happens while the group detects the
+   failure, and does not delay the takeover.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from mnemolog.workers.sequencer.state import Snapshot, State
 _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _ROUND_PAGES = 20
-"""The most pages in a round. A standby that has not reached the end by then is behind."""
+"""The maximum number of pages per round. A standby that has not reached the end by then is considered behind."""
 _IDLE_SECONDS = 2.0
 """Idle time before a save: longer than a planned handover, and shorter than a failed owner's session timeout."""
 
 
 class Standby:
-    """Follows one partition; used by one task."""
+    """Follows one partition. Only one task may use an instance."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Standby:
         self.has_failed_to_save = False
 
     async def catch_up(self) -> bool:
-        """Fold a round of facts; return whether that has reached the end of the log. Raises Unavailable."""
+        """Fold one round of facts, and return whether the end of the log was reached. Raises Unavailable."""
         self._save_if_due()  # An erasure must reach the file even if the log is idle or unavailable.
         end = await self._log.end(self._partition)
         if end == self._reached_end:
@@ -86,7 +86,7 @@ class Standby:
 
     async def hand_over(self) -> State:
         """Hand the state to a sequencer that has taken the partition. Later calls load it from the snapshot."""
-        await self._log.end(self._partition)  # Reads reach an end that the log has returned.
+        await self._log.end(self._partition)  # Later reads will reach at least this end.
         await self._read_from_last_record(1)  # drops the state if its last record is gone
         state = await self._load_state()
         self._state = self._last_record = None
@@ -102,7 +102,10 @@ class Standby:
         return state, page[1:]
 
     async def _read_from_last_record(self, limit: int) -> Sequence[FactRecord]:
-        """Return a page that begins with the last folded record, or nothing. If it is gone, clear the snapshot."""
+        """Read a page starting at the last folded record.
+
+        If that record is gone, clear the snapshot and return nothing.
+        """
         if self._last_record is None:
             return ()
         page = await self._log.facts(self._partition, self._last_record.offset, limit)

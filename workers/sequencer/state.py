@@ -1,10 +1,10 @@
-"""The state of one partition: recent changes in memory, the rest in a snapshot that can be rebuilt.
+"""A partition's state, with recent changes in memory and everything else in a rebuildable snapshot.
 
-1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
+1. Decisions read the state through the `StateReader` port, and only `apply` changes it.
 2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams and the
    groups of messages are cached.
-3. The state contains no caller's text. Where decisions only compare texts, it has a keyed hash: a 16-byte HMAC under a
-   random key of the snapshot. Only the cache of hashes holds names, in memory and until the next save.
+3. The state contains no user text. Values that are only compared are stored as 16-byte HMACs, using the snapshot's
+   random key. Names appear only in the in-memory hash cache, until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
 
 An *acceptance* is the idempotency window's entry for an accepted command. An *ordinal* is a fact's number in its slot.
@@ -39,10 +39,10 @@ class LoadedStream(NamedTuple):
 
 
 class Snapshot(Protocol):
-    """Where a state is loaded from and saved to. If it is lost, the facts are replayed."""
+    """Persistent storage for a state. If it is lost, the facts are replayed."""
 
     has_own_file: bool
-    """Whether the snapshot is stored apart from the log, so that only a save writes to its file."""
+    """Whether the snapshot has its own file, separate from the log, which only saves write to."""
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return the key for hashes, the next fact offset, the next command position, and the last command's id."""
@@ -65,7 +65,7 @@ class Snapshot(Protocol):
         ...
 
     def list_streams_being_erased(self) -> set[str]:
-        """Return the streams that wait for the eraser."""
+        """Return the streams whose erasure is unfinished."""
         ...
 
     def stream(self, name: str) -> Stream | None:
@@ -77,7 +77,7 @@ class Snapshot(Protocol):
         ...
 
     def group_of(self, message: str) -> str | None:
-        """Return the stream of the message group that has a message, or None."""
+        """Return the stream of the conversation that contains a message, or None."""
         ...
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
@@ -85,30 +85,30 @@ class Snapshot(Protocol):
         ...
 
     def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptances]:
-        """Return the existing acceptances of these commands, each given with its slot."""
+        """Look up the acceptances of these (slot, command id) pairs."""
         ...
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
-        """Return those of these streams that exist, with all their facts that are not erased.
+        """Load the given streams with their unerased facts, omitting streams that do not exist.
 
         Streams with too many facts to read at once may be left out.
         """
         ...
 
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
-        """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
+        """Return the ordinals and command ids of a slot's newest acceptances, newest first."""
         ...
 
     def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
-        """Return the first facts of a stream after version `above` that are not erased."""
+        """Return the first `limit` unerased facts of a stream after version `above`."""
         ...
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
-        """Return the facts of a stream that have these versions and are not erased."""
+        """Return a stream's unerased facts with the given versions."""
         ...
 
     def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
-        """Return the first things of an owner after ordinal `above`."""
+        """Return the first `limit` records that belong to an owner, after ordinal `above`."""
         ...
 
 
@@ -125,7 +125,7 @@ class State:
         self._snapshot = snapshot
         self.has_own_file = snapshot.has_own_file
         self.saved_at = time.monotonic()
-        """When a save was last tried."""
+        """The time of the last save attempt."""
         self.keeps_erased = False
         """Whether the snapshot may still have the digests of facts that have been erased."""
 
@@ -140,18 +140,18 @@ class State:
 
         self._new = empty_delta()
         """The changes since the last save. They take precedence over the snapshot, and None is a deletion."""
-        # `_new.written` and `_new.owned` again, grouped by stream and by owner for listing.
+        # The contents of `_new.written` and `_new.owned`, grouped by stream and by owner for listing.
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
         self._new_ordinals: dict[int, set[int]] = {}
         """The ordinals of the unsaved acceptances, by slot."""
 
         self._erased_up_to: dict[object, int] = {}
-        """By listing, the version or ordinal up to which all saved rows are erased (see `_list_unchanged`)."""
+        """For each listing, the version or ordinal up to which all saved rows are erased (see `_list_unchanged`)."""
         self._accepted: dict[int, int] = {}
-        """By slot, the ordinal of the newest acceptance that `apply` has seen."""
+        """The ordinal of the newest acceptance that `apply` has seen in each slot."""
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
-        """By slot and size: the ordinal at which the window starts and its newest one, as last counted."""
+        """The window's first and newest ordinals at the last count, keyed by slot and window size."""
 
         self._prefetched_acceptances: dict[tuple[int, str], Acceptances] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
@@ -159,11 +159,11 @@ class State:
         """The owners for which the snapshot is known to have no rows."""
 
     def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NO_STREAMS) -> None:
-        """Prefetch from the snapshot what the next commands, each given with its slot, will need.
+        """Prefetch the snapshot rows needed by the next commands, given as (slot, command id) pairs.
 
-        Hardly any command was accepted before, and a lookup for each would take a good part of a decision's time.
-        `erased` maps the streams whose facts the commands erase to their slots: these facts are loaded, with the
-        acceptances that they came from. Later changes (`apply`) take precedence over prefetched rows.
+        Retries are rare, and looking up each command separately would be slow. `erased` maps the streams whose facts
+        the commands erase to their slots. These facts are loaded, with the acceptances that they came from. Later
+        changes (`apply`) take precedence over prefetched rows.
         """
         self._prefetched_acceptances = {**dict.fromkeys(commands, ()), **self._snapshot.acceptances(commands)}
         self._prefetched_facts = {}
@@ -200,7 +200,7 @@ class State:
         return self._slots.get(slot, _EMPTY_SLOT)
 
     def stream(self, name: str) -> Stream | None:
-        """Return a stream's state, or None; load it if it is not cached."""
+        """Return a stream's state or None, loading it if it is not cached."""
         if name in self._new.streams:
             return self._new.streams[name]
         if name not in self._hot:
@@ -214,10 +214,10 @@ class State:
         return self._new.keys[hashed] if hashed in self._new.keys else self._snapshot.key(hashed)
 
     def group_of(self, message: str) -> str | None:
-        """Return the stream of the message group that has a message, or None.
+        """Return the stream of the conversation that contains a message, or None.
 
-        It is cached, since each reply of a turn names the same question and sources. A miss is not cached,
-        because its `message` may be any text of a caller.
+        Results are cached, since every reply in a turn refers to the same question and sources. Misses are not cached,
+        because `message` may be arbitrary user text.
         """
         if message in self._new.groups:
             return self._new.groups[message]
@@ -266,7 +266,7 @@ class State:
         return sorted(saved.union(self._new_ordinals.get(slot, ())), reverse=True)[:size]
 
     def list_facts(self, stream: str, subject: str | None, limit: int) -> Sequence[Written]:
-        """Return the first facts of a stream that are not erased; with `subject`, only those of one entry."""
+        """Return a stream's first unerased facts, restricted to one entry if `subject` is given."""
         changed = self._new_written.get(stream, {})
         if not changed:
             return self._read_saved(stream, subject, limit, -1)
@@ -281,7 +281,7 @@ class State:
         return sorted((*unchanged_rows, *new_rows), key=lambda row: row.version)[:limit]
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
-        """Return the facts of a stream that have these versions and are not erased."""
+        """Return a stream's unerased facts with the given versions."""
         changed_rows = [
             self._new.written[stream, version] for version in versions if (stream, version) in self._new.written
         ]
@@ -302,9 +302,9 @@ class State:
         return [row for row in prefetched if row.version > above and subject in {None, row.subject}][:limit]
 
     def list_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
-        """Return the first things of an owner, by ordinal. An empty result is cached.
+        """Return the first `limit` records that belong to an owner, in ordinal order.
 
-        Every change of a memory asks whether its owner is being erased, and the answer is nearly always no.
+        Empty results are cached, because every memory change checks whether its owner is being erased, which is rare.
         """
         changed = self._new_owned.get(owner, {})
         if not changed:
@@ -394,7 +394,7 @@ class State:
 
     @property
     def unsaved(self) -> int:
-        """About how many changes would have to be replayed if the process ended now."""
+        """The approximate number of changes that would be replayed if the process stopped now."""
         return len(self._new.written) + len(self._new.streams)
 
     def save(self) -> None:
@@ -417,7 +417,7 @@ class State:
         self._new_written = {}
         self._new_owned = {}
         self._new_ordinals = {}
-        self._hashes = {}  # Their texts must not outlast an erasure.
+        self._hashes = {}  # The cached texts must not outlive an erasure.
         self._erased_up_to = {}
         self._prefetched_acceptances = {}
         self._prefetched_facts = {}

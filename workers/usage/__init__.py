@@ -1,1 +1,1 @@
-"""The usage log: who read what, and how often."""
+"""The usage log, which records who read what and how often."""

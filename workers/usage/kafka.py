@@ -1,9 +1,9 @@
 """The usage log on Kafka: the compacted topic `memory.usage`, with the newest record for each key.
 
 1. Each gateway writes its own keys. A deleted record gets a tombstone under its key.
-2. A query reads the partitions that may have an answer from beginning to end: only auditors ask, and seldom.
-3. Kafka starts a new segment, and compacts the old ones, only when something is appended: `append_empty_records` does
-   that for partitions that get no usage records.
+2. Queries scan the relevant partitions from beginning to end. This is acceptable because only auditors run them, and
+   rarely.
+3. Kafka only rolls and compacts segments after an append, so `append_empty_records` writes to idle partitions.
 4. The last use of a credential has a key of its own, which begins with `use/`.
 """
 
@@ -28,25 +28,24 @@ from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
 _SENTINEL = b"mark"
-"""The key of the records of `append_empty_records`, which readers skip."""
+"""The key used by `append_empty_records`. Readers skip these records."""
 _USE = b"use/"
 _POLL_MS = 500
 _SILENCE_SECONDS = 30.0
-"""The timeout of a query that receives no record before it has reached the end."""
+"""A query times out if it receives no records for this long before reaching the end."""
 
 
 class KafkaUsage:
-    """Implements the port `Usage`. All coroutines belong to one event loop; the first call connects."""
+    """A Kafka implementation of the `Usage` port. It connects on first use, and is bound to one event loop."""
 
     def __init__(self, cluster: Cluster) -> None:
-        """Store the cluster, without connecting."""
         self._cluster = cluster
         self._topic = cluster.topic(USAGE)
         self._producer: AIOKafkaProducer | None = None
         self._opening = asyncio.Lock()
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
-        """Store records; of those with the same key, the newest stays. Raises Unavailable."""
+        """Store records, replacing any with the same key. Raises Unavailable."""
         await self._send(
             [(self._find_partition(record.key), record.key.encode(), encode_usage(record)) for record in records]
         )
@@ -68,7 +67,7 @@ class KafkaUsage:
             old = latest_records.get(record.key)
             _take_record([usage_filter], latest_records, record)
             new = latest_records.get(record.key)
-            # An ordinary update also leaves an old record. Only one that has lost its data since is counted.
+            # Ordinary updates also leave old records, so only count those whose data has since been removed.
             if old is not None and (new is None or new.scope != old.scope or (old.queries and not new.queries)):
                 counts[record.partition] += 1
 
@@ -77,13 +76,13 @@ class KafkaUsage:
         return counts
 
     async def remove(self, *selections: UsageFilter) -> int:
-        """Write a tombstone for each matching record; return their number. Raises Unavailable."""
+        """Write a tombstone for each matching record and return their number. Raises Unavailable."""
         records = await self._find_records(selections)
         await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in records])
         return len(records)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Rewrite the matching records with `change`; return how many changed. Raises Unavailable.
+        """Rewrite the matching records with `change` and return how many changed. Raises Unavailable.
 
         Compaction removes the old versions.
         """

@@ -1,8 +1,8 @@
-"""The usage log of a data folder: a table in the file of the embedded log, on a connection of its own.
+"""The usage log for embedded mode, stored in a table of the log's file and accessed through its own connection.
 
 1. Writes are not flushed to disk: if the process is killed, its last seconds may be lost. No decision depends on them.
 2. Transactions are short, so that the sequencer, which writes to the same file, hardly ever waits for them.
-3. Deleted rows are overwritten (`secure_delete`). Other copies go when the file is scrubbed
+3. Deleted rows are overwritten (`secure_delete`). Other copies are removed when the file is scrubbed
    (`workers/log/sqlite_scrub.py`).
 """
 
@@ -33,25 +33,25 @@ _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
 """Created at the first redaction, so that an older file can still be read on a read-only disk."""
-# Takes a JSON array of the users to leave alone, who are under a legal hold.
+# Takes a JSON array of users to exclude because they are under a legal hold.
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
 _ROWS_AT_ONCE = 50
-"""Rows in one transaction: some milliseconds."""
+"""The number of rows per transaction, which takes a few milliseconds."""
 _POLL_SECONDS = 0.002
-"""Seconds between two transactions, in which the sequencer can write."""
+"""The pause between transactions, which lets the sequencer write."""
 
 
 class SqliteUsage:
-    """Implements the port `Usage`, for one thread. Several processes may use the file.
+    """An SQLite implementation of the `Usage` port. It is not thread-safe, but several processes may share the file.
 
     All methods raise Unavailable if the disk does not respond, and Corrupt if the file, which also has the log, is
     damaged.
     """
 
     def __init__(self, path: Path, *, frozen: bool = False) -> None:
-        """Open or create the table. A `frozen` file can only be read."""
+        """Open or create the table, read-only if `frozen`."""
         self._path = path
         with self._translate_errors(), ExitStack() as on_failure:
             self._database = connect_frozen(path) if frozen else connect(path, durable=False)
@@ -61,7 +61,7 @@ class SqliteUsage:
             on_failure.pop_all()
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
-        """Store records; of those with the same key, the newest stays."""
+        """Store records, replacing any with the same key."""
         for start in range(0, len(records), _ROWS_AT_ONCE):
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
@@ -71,7 +71,7 @@ class SqliteUsage:
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
         clause, values = _build_selection(usage_filter)
-        sql = f"SELECT key, value FROM {clause} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
+        sql = f"SELECT key, value FROM {clause} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- no user input
         with self._translate_errors():
             rows = self._database.execute(sql, (*values, -1 if limit is None else limit)).fetchall()
         return [decode_usage(*row) for row in reversed(rows)]
@@ -84,7 +84,7 @@ class SqliteUsage:
         return int(count)
 
     async def remove(self, *selections: UsageFilter) -> int:
-        """Delete the matching records; return their number."""
+        """Delete the matching records and return their number."""
         return sum([await self._delete_records(selection) for selection in selections])
 
     async def _delete_records(self, selection: UsageFilter) -> int:
@@ -106,7 +106,7 @@ class SqliteUsage:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Replace the matching records in small batches; return how many have changed."""
+        """Replace the matching records in small batches and return how many have changed."""
         total = 0
         for selection in selections:
             with self._translate_errors():
@@ -173,8 +173,8 @@ def _make_row(record: UsageRecord) -> tuple[object, ...]:
 def _build_selection(selection: UsageFilter, *, indexed: bool = False) -> tuple[str, tuple[object, ...]]:
     """Return the table and condition that select records, as SQL, and the condition's values.
 
-    For a stream or an owner it names the index to use: SQLite would prefer the one by time, and read all of the
-    tenant's rows. `indexed` says that the index of queries exists.
+    Queries by stream or owner name their index explicitly, because SQLite would choose the time index and scan all of
+    the tenant's rows. Pass `indexed` if the index on search queries exists.
     """
     conditions: list[tuple[str, object]] = [
         ("tenant = ?", selection.tenant),
