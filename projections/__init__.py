@@ -1,1 +1,1 @@
-"""Projections: facts become rows and vectors, and queries and searches read them."""
+"""Projections turn facts into the rows and vectors that queries and searches read."""

@@ -3,10 +3,10 @@
 1. Each partition has a work queue in Redis, which is updated together with the rows (`block_scripts.py`). So a keeper
    that dies loses at most the block that it was building.
 2. A process builds one block at a time, round-robin over the partitions and over the owners in a partition.
-3. The projection has priority. A partition with a backlog of facts gets no blocks, the keeper sleeps after each block
-   for as long as the block took, and no error here reaches the projector.
+3. Projection takes priority. Partitions with a backlog are skipped, the keeper sleeps for as long as each block took to
+   build, and its errors never reach the projector.
 4. Redis is polled only after a projector has called `request`.
-5. A store that is nearly full gets no blocks. Meanwhile, searches build the missing blocks in memory.
+5. No blocks are stored while the store is nearly full. Searches then build the missing blocks in memory.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class BlockKeeper:
     """Processes the block queues of the partitions that this process projects."""
 
     def __init__(self, store: RedisStore, measure_room: Callable[[], Awaitable[float]] | None = None) -> None:
-        """`measure_room` returns how many bytes the store can still take."""
+        """`measure_room` returns the store's free space in bytes."""
         self._store = store
         self._measure_room = measure_room
         self._requests: dict[int, float] = {}
@@ -52,7 +52,7 @@ class BlockKeeper:
         self._requested.set()
 
     def suspend(self, partition: int) -> None:
-        """Begin no block of a partition until the next `request`."""
+        """Stop building blocks for a partition until the next `request`."""
         self._suspended.add(partition)
 
     async def run(self) -> None:
@@ -74,7 +74,7 @@ class BlockKeeper:
     async def _take_turn(self, partition: int) -> None:
         """Build one block for the first index in a partition's queue.
 
-        Unless the queue is empty, schedule another turn. If the store is short of room, the turn is postponed.
+        Schedules another turn unless the queue is empty. The turn is postponed if the store is low on space.
         """
         del self._requests[partition]  # A request that arrives during this turn may bring work that the turn misses.
         if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:
@@ -86,7 +86,7 @@ class BlockKeeper:
             if (queue_head := await self._store.rotate_block_queue(partition)) is None:
                 return
             is_made = await self._make_block(partition, *queue_head)
-        except Exception as error:  # noqa: BLE001 -- a damaged row can cause any error, whose text may quote it
+        except Exception as error:  # noqa: BLE001 -- a damaged row can raise any error
             _log.warning(
                 "partition %d: could not build a block of the search index, so searches may be slower: %s",
                 partition,
@@ -105,7 +105,7 @@ class BlockKeeper:
 
 
 def _describe(error: Exception) -> str:
-    # The text of any other error may quote a person's row, so only its type and traceback are logged.
+    # Other error messages may quote personal data, so only the type and traceback are logged.
     if isinstance(error, MnemologError):
         return str(error)
     return f"{type(error).__name__}\n{''.join(traceback.format_tb(error.__traceback__))}"

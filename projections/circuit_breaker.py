@@ -20,7 +20,10 @@ _PROBE_SECONDS = 2.0
 
 
 class CircuitBreaker:
-    """Fails calls to one server fast after a timeout. Quick errors cost no time, so they do not open the breaker."""
+    """Fails calls to a server immediately after a timeout.
+
+    Fast errors cost no time, so they do not open the breaker.
+    """
 
     def __init__(self, probe: Callable[[], Awaitable[object]], timeout: float) -> None:
         """`probe` makes a cheap call, which bypasses the open breaker. `timeout` is the timeout of ordinary calls."""
@@ -41,7 +44,7 @@ class CircuitBreaker:
             self._probing = asyncio.create_task(self._probe_until_answered(), name="mnemolog-circuit-breaker")
 
     async def stop(self) -> None:
-        """End the probe."""
+        """Cancel the probe."""
         if self._probing and self._probing.cancel():
             await asyncio.wait([self._probing])
 
@@ -56,7 +59,7 @@ class CircuitBreaker:
 
 
 class WaitBudget:
-    """Counts how long a search has waited for its index. Calls that overlap count once."""
+    """Tracks how long a search has waited for its index. Overlapping calls are counted once."""
 
     def __init__(self) -> None:
         self._waited = 0.0
@@ -65,7 +68,7 @@ class WaitBudget:
 
     @contextmanager
     def spend(self, limit: float) -> Iterator[float]:
-        """Count the time in the body as waiting. Yield how many of `limit` seconds are left at its start."""
+        """Count the time spent in the block as waiting, and yield how much of `limit` is left, in seconds."""
         self._count(1)
         try:
             yield limit - self._waited
@@ -86,7 +89,7 @@ _budget: ContextVar[WaitBudget | None] = ContextVar("wait_budget", default=None)
 
 @contextmanager
 def share_wait_budget() -> Iterator[None]:
-    """Give all calls in the body one budget, also those of the tasks that it starts. An enclosing budget is kept."""
+    """Share one budget between all calls in the block and the tasks they start. An outer budget is reused."""
     token = _budget.set(get_wait_budget())
     try:
         yield
@@ -95,5 +98,5 @@ def share_wait_budget() -> Iterator[None]:
 
 
 def get_wait_budget() -> WaitBudget:
-    """Return the budget of the current search; outside a search, a new one."""
+    """Return the current search's budget, or a new one outside a search."""
     return _budget.get() or WaitBudget()

@@ -1,7 +1,7 @@
 """List conversations, most recently active first.
 
-A conversation's row is ranked by the timestamp of its newest message. An erasure does not say which remaining message
-is the newest, so it ranks the row `UNDATED`, above all others, until the next message. Every page checks these rows.
+Conversations are ranked by the timestamp of their newest message. After an erasure that timestamp is unknown, so the
+row is ranked `UNDATED`, above all others, until the next message. Every page checks these rows.
 
 An index entry is (timestamp, key, row). The cursor `(timestamp, "")` lies just before all entries of that timestamp.
 """
@@ -22,7 +22,7 @@ from mnemolog.projections.views.messages import UNDATED
 
 
 async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
-    """Return the newest of the selected conversations; with `after`, those whose newest message is older."""
+    """Return the most recently active of the selected conversations, starting after the cursor `after`."""
     conversations: list[ConversationSpan] = []  # oldest first
 
     async def consider(row: Row) -> None:
@@ -39,8 +39,8 @@ async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd
     for row in undated.values():
         await consider(row)
 
-    # Then go back in time, until no further row can be among the newest. A page has two spare rows: the one at
-    # `after`, which is skipped, and one that shows the rest to be too old.
+    # Then go back in time until no remaining row can qualify. Each page reads two extra rows: the one at `after`, which
+    # is skipped, and one to show that the rest are too old.
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:
@@ -66,8 +66,8 @@ async def _find_hidden_until(selection: FilteredRows) -> dict[tuple[str, str], i
 
 
 async def count_erased_after(selection: FilteredRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
-    """Return how many messages were erased after one of the selected owner's, given the `later` ones that remain."""
-    # An erasure records the next number. If a message has come since, the row is dated, and that message tells it.
+    """Count the erased messages after `message` in its conversation, given the `later` ones that remain."""
+    # An erasure records the next message number. If there is a newer message, use its number instead.
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
     next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
     next_numbers += [row["number"] + 1 for row in (message, *later)]

@@ -1,7 +1,7 @@
-"""Find the shared memories that a legal hold keeps, because a held person's answers or calls were given them.
+"""Find shared memories that must be kept because they were in the prompts of a user under a legal hold.
 
-Such a memory is in another slot than the hold and the answer, so no sequencer can know. Retention and the use cases
-that erase ask here first. The cost grows with the held people's messages, not with those of a rule's other readers.
+These memories are in a different slot from the hold and the answer, so no sequencer can check them. Retention and
+erasure consult this module first. The cost depends only on the number of messages of users under a hold.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _ROWS_AT_ONCE = 500
 
 
 class Evidence(NamedTuple):
-    """A shared memory, when it was stored (µs), and the people whose holds keep it."""
+    """A shared memory, its creation time (µs), and the users whose holds protect it."""
 
     id: str
     agent: str
@@ -48,7 +48,7 @@ async def find_evidence(store: Store, partitions: int, tenant: str) -> list[Evid
 
 
 async def _read_memories(store: Store, partitions: int, tenant: str, ids: Iterable[str]) -> list[Row]:
-    """Return the rows of those ids that name a memory."""
+    """Return the memory rows for these ids, skipping ids that are not memories."""
     keys_by_partition = defaultdict(list)
     for identifier in ids:
         keys_by_partition[partition_of(slot_in(identifier), partitions)].append(keys.memory(tenant, identifier))

@@ -1,4 +1,4 @@
-"""Find the steps that an edit has left. They stand as a record of calls, but their words are no longer speech."""
+"""Find steps whose question was withdrawn. They remain as a record of tool calls, but their text is ignored."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _Row = Mapping[str, Any]
 
 
 async def find_left_steps(rows: Iterable[_Row], read_question: Callable[[Any], Awaitable[_Row | None]]) -> set[str]:
-    """Return the ids of the replies that have words beside a call, and whose question is withdrawn.
+    """Return the ids of replies that contain both text and a tool call, and whose question is withdrawn.
 
-    `read_question(row)` returns the question that a reply names, or else the last one before it.
+    `read_question(row)` returns the question that a reply refers to, or else the preceding question.
     """
     steps = [row for row in rows if row["content"] != NO_WORDS and not row.get("withdrawn") and read_calls(row)]
     questions = await gather(map(read_question, steps))

@@ -11,15 +11,14 @@ from mnemolog.projections.views import keys
 
 
 class NameLookup:
-    """Finds the streams that have a name now. Data that is being erased is included, as a replay lists it as erased."""
+    """Finds streams by their current name. This includes data being erased, because a replay lists it as erased."""
 
     def __init__(self, store: Store, partitions: int) -> None:
-        """`partitions` is the store's number of partitions."""
         self._store = store
         self._partitions = partitions
 
     async def __call__(self, tenant: str, user: str, session: str | None, conversation: str | None) -> NamedStreams:
-        """Return the streams of a session and its space, and of a conversation with every agent."""
+        """Return the streams of a session and its space, and of the conversations with this name across all agents."""
         streams = await self._find_session(tenant, user, session) if session else set()
         if not conversation:
             return NamedStreams(streams, set())
@@ -28,7 +27,7 @@ class NameLookup:
         return NamedStreams(streams, await find_slots(self._store, self._partitions, tenant, user, None))
 
     async def _find_session(self, tenant: str, user: str, name: str) -> set[str]:
-        """Find a named session, or a session of DataRobot's SDKs, whose id serves as its name."""
+        """Find a session by name. Sessions from DataRobot's SDKs use their id as the name."""
         streams = set()
         partition = partition_of(named_session.find_slot(tenant, user), self._partitions)
         for _, key, space in await self._store.page(partition, keys.by_invoker(keys.NAMED_SPACES, tenant, user)):

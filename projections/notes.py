@@ -1,7 +1,7 @@
-"""Find the notes (see `domain/chat/bookkeeping.py`) among the messages, so that counts and lists can leave them out.
+"""Find bookkeeping notes (`domain/chat/bookkeeping.py`) so that message counts and lists can exclude them.
 
-Notes are in all indexes of messages, by which they are exported and erased. Each owner's notes are also in indexes of
-their own, so that they are counted without reading a row.
+Notes appear in all message indexes, so they are exported and erased like messages. They also have their own per-owner
+indexes, so they can be counted without reading rows.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 
 IS_NO_NOTE = build_matches(conditions.parse(dict.fromkeys(NOTE_MARKS)))
-"""The matches that leave notes out of a page."""
+"""A filter that excludes notes from a page."""
 
 
 class NoteIndex(NamedTuple):
-    """An index that has only notes of one owner, and its size."""
+    """An index of one owner's notes, and its size."""
 
     source: Source
     size: int
@@ -31,7 +31,7 @@ class NoteIndex(NamedTuple):
 async def find_note_indexes(
     store: Store, partitions: Sequence[int], tenant: str, invoker: str | None, *, limit: int | None = None
 ) -> list[NoteIndex]:
-    """Return the indexes of a person's notes, or of everybody's. `limit` applies to each partition and kind of note."""
+    """Return the note indexes of one user or of all users. `limit` applies per partition and kind of note."""
     person = [] if invoker is None else [invoker]
     prefixes = [keys.prefix("messages", tenant, "group", name, *person) for name in HIDDEN_CONVERSATIONS]
     prefixes.append(keys.prefix("notes", tenant, *person))

@@ -1,9 +1,9 @@
 """An LRU cache of the search data of recently searched owners.
 
-1. The entries are validated every few seconds, so that no data from erased texts stays longer (guarantee 7). Nothing is
-   erased in a partition while its checkpoint is unchanged, so one read validates all of its entries.
-2. The total size is limited, and the least recently searched owner is evicted first. The last entry stays, whatever its
-   size.
+1. Entries are validated every few seconds, so erased data does not linger (guarantee 7). Nothing can have been erased
+   if a partition's checkpoint is unchanged, so one read validates all of that partition's entries.
+2. The total size is limited, and the least recently searched owner is evicted first. The last entry is kept regardless
+   of its size.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class OwnerCache(Generic[_T]):
         self._store = store
         self._entries: OrderedDict[Scope, _Entry[_T]] = OrderedDict()
         self._checkpoints: dict[int, Checkpoint | None] = {}
-        """By partition, a checkpoint that was read before any of its entries was last found valid."""
+        """For each partition, the checkpoint that was read before its entries were last validated."""
         self._most_bytes = most_bytes
         self.size = 0
         """The approximate size in memory, in bytes."""
@@ -118,7 +118,7 @@ class OwnerCache(Generic[_T]):
         return moved_partitions
 
     async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
-        """Evict an entry that has been idle too long or may contain erased data; measure it again otherwise.
+        """Evict an entry if it has been idle too long or may contain erased data. Otherwise, update its size.
 
         It is validated only if its partition's checkpoint `has_moved`, or if it is suspect. A failed read counts as
         invalid.

@@ -8,7 +8,7 @@ from typing import Any
 from mnemolog.domain.chat.transcript import find_pending, get_pending_batch
 
 _FIRST_ROWS, _PAGE_ROWS = 2, 100
-"""The reply usually follows at once. The search ends a page after the last message of the same batch."""
+"""The reply usually comes next. The search stops one page after the last message of the same batch."""
 _Row = Mapping[str, Any]
 
 

@@ -46,7 +46,7 @@ class SelectedMemories:
     now: int
 
     async def page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
-        """Return rows by time of creation, then id."""
+        """Return a page of rows, ordered by creation time and then by id."""
         if self.wanted.pinned is None:
             return await self._read_page(skip, limit, after)
 
@@ -74,7 +74,7 @@ class SelectedMemories:
         return [row for row in rows if is_current(row, self.now) == wants_current]
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
-        """Return a page without regard to `wanted.pinned`."""
+        """Return a page, ignoring `wanted.pinned`."""
         selection = await self._select("memories")
         if self.wanted.retired is False:
             return await self._read_current(selection, skip, limit, after)
@@ -107,7 +107,7 @@ class SelectedMemories:
         return current[skip:][:limit]
 
     def _sort(self, rows: Sequence[Row], after: Place | None) -> list[Row]:
-        """Return the rows that follow a place, each once and in the order of the list."""
+        """Deduplicate and sort the rows, keeping only those after the cursor `after`."""
         by_place = {self._place(row): row for row in rows}
         places = sorted(by_place, reverse=self.wanted.newest_first)
         if after is not None:

@@ -1,6 +1,6 @@
-"""Let the searches of one context compute once what they have in common.
+"""Share intermediate results between the searches for one context.
 
-The results are dropped when the searches end, since a query may repeat a text that is erased later.
+Results are discarded when the searches end, since a query may contain text that is later erased.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ def share_work() -> Iterator[None]:
     try:
         yield
     finally:
-        work.results = None  # A background task that began here still has the context.
+        work.results = None  # Background tasks started here keep the context.
         _work.reset(token)
 
 
 def compute_once(key: Hashable, compute: Callable[[], _T]) -> _T:
-    """Return the shared result under this key, which the caller must not change. Outside `share_work`, compute it."""
+    """Return the shared result for a key, computing it if needed. The caller must not modify the result."""
     work = _work.get()
     results = work.results if work else None
     if results is None:

@@ -1,1 +1,1 @@
-"""What is stored for searching messages: their table of columns, and their vectors."""
+"""Column tables and vector storage for message search."""

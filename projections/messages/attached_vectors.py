@@ -1,8 +1,8 @@
-"""Keep the vectors of messages in a folder's views, and compare a query with all of an owner's.
+"""Store message vectors in the embedded views, and compare a query with all of an owner's vectors.
 
 1. The vectors are attachments of a message's row, so erasing the row erases them in the same transaction.
-2. Each attachment begins with a checksum of the model's name and its own bytes. A damaged attachment, or one of another
-   model, counts as missing and is replaced.
+2. Each attachment starts with a checksum of the model name and its own bytes. Attachments that are damaged or come from
+   another model are treated as missing and replaced.
 3. Once all messages of a block have vectors, the vectors are also stored as a block, quantised to int8.
 
 An *attachment* is a named binary value that the store keeps with a row. A *block* is a stored cache for a *span* of
@@ -37,7 +37,7 @@ _SCANNED_NUMBERS = 1 << 16
 
 
 class AttachedVectors:
-    """Implements `MessageVectors`. The embedder's model must be loaded."""
+    """Stores message vectors as row attachments. The embedder's model must already be loaded."""
 
     def __init__(self, store: AttachingStore, embedder: Embedder) -> None:
         self.store = store
@@ -49,7 +49,7 @@ class AttachedVectors:
         return zlib.crc32(self._embedder.model.encode())
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return the ids in `identifiers` whose messages have vectors."""
+        """Return the subset of `identifiers` whose messages have vectors."""
         vectors = await self.read(partition, _VECTOR, [keys.message(tenant, identifier) for identifier in identifiers])
         return {identifier for identifier, vector in zip(identifiers, vectors, strict=True) if vector}
 
@@ -64,7 +64,7 @@ class AttachedVectors:
         await self.store.attach(partition, attachments)
 
     async def read(self, partition: int, name: str, row_keys: Sequence[str]) -> list[bytes | None]:
-        """Return one attachment of each row; None where it is missing, damaged or of another model."""
+        """Return the named attachment of each row, or None if it is missing, damaged or from another model."""
         seal = self.seal
         return [
             value[_CHECKSUM_BYTES:] if value and value == _prefix_checksum(value[_CHECKSUM_BYTES:], seal) else None
@@ -88,7 +88,7 @@ class _Matrix:
         self._table = table
         self._block_store = BlockStore(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
-        """The spans whose block of vectors is not yet loaded or written, each with its places."""
+        """The places of each span whose vector block has not been loaded or written yet."""
         self._looked_up = 0
         """All messages before this position have been looked up at least once."""
         self._codes = np.zeros((0, 0), np.int8)
@@ -119,7 +119,7 @@ class _Matrix:
         unembedded = np.flatnonzero(~table.embedded)[::-1]
         for start in range(0, len(unembedded), _PAGE_MESSAGES):
             places = unembedded[start : start + _PAGE_MESSAGES].tolist()
-            # The newest messages are embedded first, so the older ones need no second look.
+            # Messages are embedded newest first, so older ones do not need to be checked again.
             if not await self._read_vectors(places) and self._looked_up and places[-1] <= self._looked_up:
                 break
         self._looked_up = len(table)
@@ -136,7 +136,7 @@ class _Matrix:
         step = max(_SCANNED_NUMBERS // vectors.shape[-1], 1)
         for start in range(0, row_count, step):
             rows = slice(start, min(start + step, row_count))
-            # A matrix product would take all cores.
+            # A matrix product would use all CPU cores.
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), vectors)
         cosines[:, :row_count] *= self._scales[:row_count]
 
@@ -150,7 +150,7 @@ class _Matrix:
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
         products = np.empty((len(directions), len(places)), np.float32)
-        step = max(_SCANNED_NUMBERS // directions.shape[1], 1)  # So small a product takes only one core.
+        step = max(_SCANNED_NUMBERS // directions.shape[1], 1)  # Products this small use only one core.
         for start in range(0, len(places), step):
             page = slice(start, start + step)
             products[:, page] = directions @ self._codes.take(places[page], axis=0).astype(np.float32).T
@@ -163,7 +163,7 @@ class _Matrix:
         return {place: tokens for place, tokens in zip(places, stored, strict=True) if tokens is not None}
 
     async def _read_vectors(self, places: Sequence[int]) -> bool:
-        """Read the attached vectors of some messages; return whether there were any."""
+        """Read the attached vectors of some messages and return whether there were any."""
         stored = await self._vectors.read(self._partition, _VECTOR, self._make_keys(places))
         vectors = {place: vector for place, vector in zip(places, stored, strict=True) if vector}
         if vectors:
@@ -190,7 +190,7 @@ class _Matrix:
 
 
 def _quantise_vectors(vectors: NDArray[np.float32]) -> tuple[NDArray[np.int8], NDArray[np.float32]]:
-    """Quantise vectors to int8. Return the codes, and for each vector the scale that restores it."""
+    """Quantise vectors to int8, and return the codes and each vector's scale factor."""
     scales = np.abs(vectors).max(axis=1, initial=np.finfo(np.float16).tiny) / np.float32(_LARGEST_CODE)
     return np.rint(vectors / scales[:, None]).astype(np.int8), scales
 

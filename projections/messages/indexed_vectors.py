@@ -1,8 +1,7 @@
-"""Keep the vectors of messages in the vector index, and fetch only the cosines that can decide a ranking.
+"""Store message vectors in the vector index, and fetch only the cosines that can affect a ranking.
 
-These are the cosines of the nearest messages, of the best by words, and of the neighbours of both. A sample represents
-all other messages, because the ranking measures a cosine in standard deviations over the owner's messages. So no reader
-holds a vector in memory.
+We fetch cosines for the nearest messages, the best keyword matches, and the neighbours of both. The ranking normalises
+cosines over all of the owner's messages, so a sample represents the rest. Readers never keep vectors in memory.
 
 A *place* is a message's index in the owner's table, and a *point* is its entry in the vector index.
 """
@@ -27,14 +26,14 @@ _MOST_NEAREST_MESSAGES = 2_048
 _BEST_BY_WORDS = 96
 _NEWEST_MESSAGES = 16
 _WITH_NEIGHBOURS = 24
-"""So many of the best messages of each ranking bring their neighbours."""
+"""Neighbours are included for this many of the top messages in each ranking."""
 _SAMPLE_MESSAGES = 64
 _MOST_NAMED_MESSAGES = 5_000
-"""The most message ids sent to the index in a search that is limited to a conversation or a period. The newest win."""
+"""The maximum number of ids sent to the index when searching a conversation or a period. The newest are used."""
 _FIRST_PAGE_MESSAGES = 64
 _PAGE_MESSAGES = 2_000
 _PLACE_BYTES = 80
-"""About what an entry of `_Points._places` takes in memory."""
+"""The approximate memory size of an entry in `_Points._places`."""
 
 
 class IndexedVectors:
@@ -44,7 +43,7 @@ class IndexedVectors:
         self._index = index
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return the ids in `identifiers` whose messages have vectors."""
+        """Return the subset of `identifiers` whose messages have vectors."""
         del partition, tenant  # An id is unique in a deployment.
         return set(await self._index.find_stored(identifiers))
 
@@ -76,7 +75,7 @@ class _Points:
         return bool(self._table.embedded.any())
 
     async def find_embedded(self) -> None:
-        """Flag the messages that have vectors, newest first, until the owner's point count decides all the others."""
+        """Flag the messages that have vectors, newest first, until the total point count settles the rest."""
         embedded = self._table.embedded
         unmarked = np.flatnonzero(~embedded)[::-1]
         page_size = _FIRST_PAGE_MESSAGES
@@ -87,8 +86,8 @@ class _Points:
             if not len(unmarked):
                 return
 
-            # The points that no flag accounts for. If they suffice for all remaining messages, or there are none, no
-            # further lookup is needed.
+            # Count the points that are not flagged yet. If there are none, or enough for all remaining messages, we can
+            # stop.
             unexplained = await self._index.count_messages(self._scope) - np.count_nonzero(embedded)
             if unexplained >= len(unmarked):
                 embedded[unmarked] = True
@@ -97,7 +96,7 @@ class _Points:
             page_size = _PAGE_MESSAGES
 
     async def compare(self, query: VectorQuery) -> Cosines:
-        """Fetch the query's cosines: for all embedded messages in a small table, else for candidates and a sample.
+        """Fetch cosines for every embedded message in a small table, or for candidates and a sample in a large one.
 
         The sample's mean and variance stand in for the messages that are not compared.
         """
@@ -147,7 +146,7 @@ class _Points:
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
         async def find(direction: Sequence[float]) -> Places:
-            top = 3 * count  # The index does not know who has said what.
+            top = 3 * count  # The index cannot filter by speaker.
             while True:
                 answer = await self._index.compare_messages(self._scope, direction, top)
                 best = np.array(self._find_places(answer), np.intp)
@@ -190,7 +189,7 @@ class _Points:
             top *= 4  # Copies of a repeated request have crowded out the other messages.
 
     def _find_places(self, identifiers: Collection[str]) -> list[int]:
-        """Return the table positions of these ids, skipping unknown ones. The index may be ahead or behind."""
+        """Return the table positions of these ids, skipping unknown ones, since the index may be ahead of the table."""
         known_count = len(self._places)
         self._places.update(zip(self._table.ids[known_count:], range(known_count, len(self._table)), strict=True))
         return [self._places[identifier] for identifier in identifiers if identifier in self._places]

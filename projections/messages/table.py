@@ -33,16 +33,16 @@ PREVIOUS, NEXT = 0, 2
 """Rows of `MessageTable.neighbours`. The row after each has the messages at a distance of two."""
 _ROW_BYTES = 200
 _FEW_ROWS = 8
-"""Up to this many new rows are compared with a column one by one, which needs no sorting."""
+"""Up to this many new rows are compared with a column individually, which avoids sorting."""
 _COLUMNS = (
     *("number", "time", "length", "hash", "folded_hash", "turn_hash"),
     *("by_assistant", "asks", "is_abridged", "names_question", "is_step"),
 )
-"""The columns that are taken from blocks as they are. Each is an attribute of `MessageTable`."""
+"""The `MessageTable` columns that are copied from blocks unchanged."""
 
 
 def label_text(row: Row, speech: str) -> str:
-    """Return a message's speech as it is indexed: prefixed with the speaker's name, to which "I" refers."""
+    """Return the text to index for a message, prefixed with the speaker's name so that "I" can be resolved."""
     return f"{row['name']}: {speech}" if row.get("name") else speech
 
 
@@ -88,7 +88,7 @@ def _make_text_columns(speeches: Sequence[str], labelled_texts: Sequence[str]) -
 
 
 def _make_turn_columns(rows: Sequence[Row], speeches: Sequence[str]) -> Fields:
-    """Return the turn that each message belongs to, and its part in that turn."""
+    """Return the columns that describe each message's turn and its role in that turn."""
     return {
         "turn_hash": np.array([hash_text(row.get("question") or row["id"]) for row in rows], np.int64),
         "names_question": np.array(["question" in row for row in rows], bool),
@@ -99,7 +99,7 @@ def _make_turn_columns(rows: Sequence[Row], speeches: Sequence[str]) -> Fields:
 
 
 def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
-    """Return the distinct metadata values, and for each message the number of its value."""
+    """Return the distinct metadata values, and the index of each message's value."""
     abridged = [abridge_metadata(row.get("metadata")) for row in rows]
     numbers = {text: number for number, text in enumerate(dict.fromkeys(text for text, _ in abridged))}
     return {
@@ -138,17 +138,20 @@ class MessageTable:
         self.hash, self.folded_hash, self.turn_hash = np.zeros((3, 0), np.int64)
         self.names_question, self.is_step = np.zeros((2, 0), bool)
         self.turn = np.zeros(0, np.int64)
-        """The position of the question that a reply names. Any other message has its own."""
+        """The position of the question that a reply refers to. Other messages point to themselves."""
         self.by_assistant, self.asks, self.embedded, self.is_repeat, self.is_abridged = np.zeros((5, 0), bool)
 
         self._metadata = Metadata([])
         self._omitted_keys: set[str] = set()
         self.text_number = np.zeros(0, np.int64)
-        """The position of a speaker's first text that is equal but for case and spacing. The others are repeats."""
+        """The position of the speaker's first copy of this text, ignoring case and spacing.
+
+        Later copies are repeats.
+        """
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """Each message's previous, second previous, next and second next message, as positions or NONE."""
         self._last_number: dict[str, int] = {}
-        """By conversation, the number of its last message, with or without speech."""
+        """The number of the last message in each conversation, with or without speech."""
         self._append_columns(blocks)
 
     def __len__(self) -> int:
@@ -161,7 +164,7 @@ class MessageTable:
         return self.texts.size + self._metadata.size + _ROW_BYTES * len(self)
 
     def extend(self, rows: Sequence[Row]) -> None:
-        """Append newer messages of any role. This may run on another thread if nobody reads meanwhile."""
+        """Append newer messages. This can run on another thread, as long as there are no concurrent readers."""
         columns, texts = _make_columns(rows)
         if texts:
             self.texts.add(texts)
@@ -214,20 +217,20 @@ class MessageTable:
         self.neighbours = neighbours
 
     def find_copies(self, text: str) -> Mask:
-        """Return which messages have this text, apart from case and spacing."""
+        """Return a mask of the messages with this text, ignoring case and spacing."""
         is_copy: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
         return is_copy
 
     def find_failing(self, condition: Condition) -> Mask:
-        """Return which messages surely fail a condition. A condition on a long, omitted value needs the row instead."""
+        """Return a mask of the messages that definitely fail a condition. Omitted values must be checked in the row."""
         fails: Mask = ~self._metadata.match_condition(condition)
         return fails & ~self.is_abridged if names_any_key(condition, self._omitted_keys) else fails
 
     def select(self, question: MessageQuestion) -> Mask:
-        """Return which messages a question is about."""
+        """Return a mask of the messages that are in scope for a question."""
         selected = ~self.find_recent(question)
         if (turn := self.find_open_turn(question)) != NONE:
-            # What is said elsewhere during a turn must not change the context between its steps.
+            # Messages added elsewhere during a turn must not change the context between its steps.
             selected[turn:] &= (self.time[turn:] < self.time[turn]) | (
                 self.conversation[turn:] == self.conversation[turn]
             )
@@ -247,7 +250,7 @@ class MessageTable:
         return int(places[-1]) if len(places) and self.hash[places[-1]] == hash_text(question.turn) else NONE
 
     def find_recent(self, question: MessageQuestion) -> Mask:
-        """Return the last messages of the ongoing conversation, which the caller has anyway."""
+        """Return a mask of the ongoing conversation's latest messages, which the caller already has."""
         if question.ongoing is None or question.ongoing not in self.conversations:
             return np.zeros(len(self), bool)
         recent: Mask = self.number > self._last_number[question.ongoing] - question.skip_last
@@ -256,7 +259,7 @@ class MessageTable:
 
 
 def select_top(scores: Scores, count: int) -> Places:
-    """Return the positions of the highest finite scores, best first, the newer of equal ones first."""
+    """Return the positions of the highest finite scores, best first. Ties favour the newer message."""
     places = np.flatnonzero(np.isfinite(scores))[::-1]  # Many equal infinities would make the partition slow.
     if count < len(places):
         finite = scores[places]
@@ -273,7 +276,7 @@ def _assign_numbers(numbers: dict[str, int], names: Sequence[str]) -> NDArray[np
 
 
 def _find_firsts(column: NDArray[np.int64], start: int) -> Places:
-    """Return for each position from `start` on the first position with its value."""
+    """For each position from `start` on, return the first position that has the same value."""
     if len(column) - start <= _FEW_ROWS:
         return np.array([(column == value).argmax() for value in column[start:]])
 

@@ -1,4 +1,4 @@
-"""Token vectors for late interaction. Only the sign of each number is kept, which ranks as well in 3 % of the bytes."""
+"""Token vectors for late interaction. Keeping only the signs ranks equally well in 3% of the space."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mnemolog.projections.words.stop_words import is_stop_word
 
 _MOST_TOKENS = 64
 _BLOCK_MULTIPLICATIONS = 1 << 18
-"""The most multiplications for which BLAS uses one thread. More threads would spin, and take cores from the model."""
+"""The largest product for which BLAS stays single-threaded. Extra threads would spin and take cores from the model."""
 
 
 def pack_tokens(tokens: Tokens | None) -> bytes:
@@ -30,7 +30,7 @@ def pack_tokens(tokens: Tokens | None) -> bytes:
 
 
 def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[np.float32]:
-    """Return, for each packed text and each token of the query, the best product with a token of that text."""
+    """Return each query token's highest dot product with the tokens of each packed text."""
     tokens, dimension = query.shape
     width = -(-dimension // 8)
     packed = np.frombuffer(b"".join(texts), np.uint8).reshape(-1, width)

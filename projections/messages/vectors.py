@@ -1,7 +1,7 @@
-"""The port for the vectors of messages. `MessageIndexer` writes through it, and searches read through it.
+"""The interface for message vectors, which `MessageIndexer` writes and searches read.
 
-`IndexedVectors` keeps them in the vector index, beside those of memories. `AttachedVectors` keeps them in a folder's
-views. ADR 0033 says why there are two.
+`IndexedVectors` stores them in the vector index alongside memory vectors, and `AttachedVectors` stores them in the
+embedded views. ADR 0033 explains why there are two.
 """
 
 from __future__ import annotations
@@ -19,18 +19,21 @@ from mnemolog.projections.words.scoring import Scores
 
 NOT_COMPARED = -1.0
 _REPLY_CHARACTERS = 250
-"""How much of an assistant's message is embedded. Replies are most of a history; words find the rest."""
+"""How much of an assistant message is embedded.
+
+Replies make up most of a history, and keyword search covers the rest.
+"""
 
 
 def cut_for_model(row: Row) -> str:
-    """Return the part of a message that is embedded; nothing if it has no speech."""
+    """Return the part of a message to embed, or "" if it has no speech."""
     speech = extract_speech(row)
     max_characters = _REPLY_CHARACTERS if row["role"] == "ASSISTANT" else None
     return speech and embedded_part(label_text(row, speech))[:max_characters]
 
 
 class Cosines(NamedTuple):
-    """How near each message of a table is to the weighted vector of a query, and to the plain one.
+    """The similarity of each message in a table to a query's weighted and plain vectors.
 
     For a message that was not compared, `weighted` has the mean of such messages, and `plain` has `NOT_COMPARED`.
     `hidden_variance` is the variance that `weighted` loses as a result, and `hidden_mean` is the mean plain cosine of
@@ -44,7 +47,7 @@ class Cosines(NamedTuple):
 
 
 class VectorQuery(Protocol):
-    """What an index needs of a query."""
+    """The parts of a query that a vector index needs."""
 
     @property
     def words(self) -> Scores:
@@ -52,11 +55,11 @@ class VectorQuery(Protocol):
 
     @property
     def wanted(self) -> Mask:
-        """The messages that the query is about."""
+        """The messages that are in scope for the query."""
 
     @property
     def in_period(self) -> Mask:
-        """The messages of the periods that the query names."""
+        """The messages from the time periods that the query mentions."""
 
     def list_vectors(self) -> list[Sequence[float]]:
         """Return the vector to rank by, and then the plain one if that is needed too."""
@@ -70,32 +73,32 @@ class TableVectors(Protocol):
         """The approximate size in memory, in bytes."""
 
     async def has_any(self) -> bool:
-        """Return whether there seem to be vectors. This does not wait for the model."""
+        """Return whether any vectors appear to exist, without waiting for the model."""
 
     async def find_embedded(self) -> None:
-        """Flag in the table which further messages have vectors by now."""
+        """Flag any further messages in the table that now have vectors."""
 
     async def compare(self, query: VectorQuery) -> Cosines:
-        """Return the cosines of at least those messages that may rank high."""
+        """Return cosines for at least those messages that could rank highly."""
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
         """Return the product of each embedded message's vector with each direction; NaN if the vector is gone."""
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
-        """Return the `count` best of some embedded messages for each direction, in any order."""
+        """Return the best `count` of the given messages for each direction, in no particular order."""
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
         """Return the token vectors by position, skipping messages that have none."""
 
 
 class MessageVectors(Protocol):
-    """The vectors that one model has made of messages. All coroutines raise Unavailable."""
+    """One model's message vectors. All coroutines may raise Unavailable."""
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return the ids in `identifiers` whose messages have vectors."""
+        """Return the subset of `identifiers` whose messages have vectors."""
 
     async def add(self, partition: int, points: Sequence[Point]) -> None:
-        """Store vectors. The vectors of a message that is erased meanwhile are not kept."""
+        """Store vectors, except for messages that have been erased in the meantime."""
 
     def open_table(
         self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]

@@ -1,1 +1,1 @@
-"""The search index of an embedded server: Qdrant's engine in this process, on a folder."""
+"""The embedded vector index, which runs Qdrant's engine in-process."""

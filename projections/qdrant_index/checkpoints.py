@@ -1,11 +1,11 @@
 """The checkpoints in a collection on a Qdrant server.
 
-1. A partition's points lie in all shards, and a shard may be lost or restored alone. So each shard has a copy of the
-   checkpoint, and the lowest copy counts.
-2. A copy is replaced only if it still has the offset that its writer has read. So a batch cannot hide a loss.
-3. The first copy says how many there are. Releases up to 0.6.0 read and write only that one, without the number.
-4. A write that fails may have reached only some replicas of a shard, whose copies would then never agree again. So it
-   is rolled back before the next read.
+1. A partition's points are spread across all shards, and a shard can be lost or restored on its own. Each shard
+   therefore has a copy of the checkpoint, and the lowest copy wins.
+2. A copy is only replaced if it still has the offset that the writer read, so a batch cannot mask data loss.
+3. The first copy stores the number of copies. Releases up to 0.6.0 use only that copy, without the count.
+4. A failed write may have reached only some replicas, which would then disagree forever. It is therefore rolled back
+   before the next read.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from mnemolog.projections.vectors.points import (
 _COPIES = "copies"
 _BEGINNING = Checkpoint(0)
 _Copies = Mapping[str, Checkpoint]
-"""The copies of one checkpoint, by the ids of their points."""
+"""The copies of one checkpoint, by point id."""
 
 
 def make_message_checkpoint_id(partition: int) -> uuid.UUID:
@@ -44,7 +44,7 @@ def make_message_checkpoint_id(partition: int) -> uuid.UUID:
 async def read_copies(
     client: AsyncQdrantClient, name: str, first_id: uuid.UUID, expected_count: int = 1
 ) -> tuple[Checkpoint | None, _Copies]:
-    """Return the checkpoint that counts, or None if a copy is missing, and the copies found. Raises Unavailable."""
+    """Return the effective checkpoint, or None if a copy is missing, along with the copies. Raises Unavailable."""
     ids = spread_id(first_id, expected_count)
     with translate_errors():
         records = await client.retrieve(name, list(ids), [*CHECKPOINT_FIELDS, _COPIES])
@@ -62,7 +62,7 @@ async def read_copies(
 
 
 class Checkpoints:
-    """One kind of checkpoint, for each partition. All coroutines raise Unavailable."""
+    """Stores one kind of checkpoint for each partition. All coroutines may raise Unavailable."""
 
     def __init__(
         self, client: AsyncQdrantClient, get_collection: Callable[[], Collection], make_id: Callable[[int], uuid.UUID]
@@ -78,7 +78,7 @@ class Checkpoints:
         """The collection's number of shards, as each partition's writer has looked it up."""
 
     def is_loaded(self, partition: int) -> bool:
-        """Return whether a partition's checkpoint was read, as it must be before its batch is written."""
+        """Return whether a partition's checkpoint has been read, which must happen before writing a batch."""
         return partition in self._seen
 
     async def load(self, partition: int) -> Checkpoint | None:
@@ -97,7 +97,10 @@ class Checkpoints:
         return stored
 
     async def save(self, partition: int, checkpoint: Checkpoint) -> None:
-        """Move each copy that has not changed since it was read. Without a read, only missing copies are written."""
+        """Update each copy that is unchanged since it was read.
+
+        Without a prior read, only missing copies are written.
+        """
         seen = self._seen.setdefault(partition, {})
         if len(seen) != self._shards.get(partition):
             with translate_errors():
@@ -120,7 +123,7 @@ class Checkpoints:
             return
 
         seen = self._seen[partition]
-        # Never forwards: the failed write may itself have been a step back.
+        # Never move forwards, because the failed write may itself have moved the checkpoint back.
         earlier = {
             identifier: min(copy, seen.get(identifier, _BEGINNING), key=lambda checkpoint: checkpoint.offset)
             for identifier, copy in attempted.items()
@@ -139,7 +142,7 @@ class Checkpoints:
             points_by_offset[old.get(identifier, _BEGINNING).offset].append(point)
 
         writes = []
-        for offset, points in reversed(points_by_offset.items()):  # The first copy announces the others: it goes last.
+        for offset, points in reversed(points_by_offset.items()):  # The first copy has the count, so write it last.
             unmoved = models.Filter(must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=offset))])
             mode = models.UpdateMode.UPDATE_ONLY if offset else models.UpdateMode.UPSERT
             writes.append(models.PointsList(points=points, update_filter=unmoved, update_mode=mode))

@@ -27,14 +27,14 @@ from mnemolog.projections.vectors.points import OWNER, TENANT, IndexFull, ModelM
 GONE = "gone"
 REQUEST = "request"
 MESSAGE_CHECKPOINTS = "message_checkpoints"
-"""In a collection's metadata: a partition without a checkpoint for its messages is embedded from its start."""
+"""A collection metadata flag. If set, a partition without a message checkpoint is embedded from the beginning."""
 _ORDERING = models.WriteOrdering.MEDIUM
-"""With `STRONG`, a shard keeps its leader even if that is dead."""
+"""With `STRONG` ordering, a shard keeps its leader even if that node is down."""
 _OLDEST_VERSION = (1, 17)
 """The first version with both conditional upserts and update-only writes."""
 _SLUG_CHARACTERS = 80
 _VACUUM = models.OptimizersConfigDiff(deleted_threshold=0.01, vacuum_min_vector_number=100)
-"""Rewrite a segment once a hundredth of it is deleted; Qdrant's default is a fifth."""
+"""Rewrite a segment once 1% of it is deleted. Qdrant's default is 20%."""
 
 
 class CollectionMissing(Unavailable):
@@ -56,13 +56,13 @@ class Collection:
 
     @property
     def name(self) -> str:
-        """The collection's name: readable, and different for every model, revision and dimension."""
+        """A readable name that is unique for each model, revision and dimension."""
         digest = hashlib.sha256(f"{self.model}\n{self.dimension}".encode()).hexdigest()[:12]
         return f"{self.app}-{re.sub('[^A-Za-z0-9._-]+', '-', self.model)[:_SLUG_CHARACTERS]}-{digest}"
 
     @property
     def alias(self) -> str:
-        """The alias that points to the deployment's collection in use, whatever its model."""
+        """The alias for the deployment's active collection, regardless of the model."""
         return f"{self.app}-memories"
 
 
@@ -71,7 +71,7 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
     port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
     # The client's own version check prints from a thread; `ensure` checks the version instead.
     options["check_compatibility"] = False
-    # This only keeps the client from searching each request, number by number, for texts to embed. We send none.
+    # This stops the client from scanning every number in a request for texts to embed. We never send texts.
     options["cloud_inference"] = True
     client = AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, **options)
     client.http.client.add_middleware(_release_stream)
@@ -81,7 +81,7 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
 async def _release_stream(request: Any, send: Callable[[Any], Awaitable[Any]]) -> Any:
     """Send a request, and break the reference cycle between httpx's response and its stream.
 
-    The cycle would keep the request, with megabytes of vectors, until one of a server's rare garbage collections.
+    The cycle would keep megabytes of vectors alive until the next garbage collection, which is rare in a server.
     """
     response = await send(request)
     response.stream = None  # The body is read by now.
@@ -115,7 +115,7 @@ def translate_errors() -> Iterator[None]:
 
 
 def _read_detail(error: UnexpectedResponse) -> str:
-    """Return the server's reason without the request's duration, so that a lasting error is logged only once."""
+    """Return the server's error message without the timing, so that a persistent error is logged only once."""
     return error.content.decode("utf-8", "replace").partition(',"time":')[0][:300]
 
 
@@ -165,7 +165,7 @@ async def delete(client: AsyncQdrantClient, collection: Collection, points: Sequ
 
 
 async def explain_single_copy(client: AsyncQdrantClient, collection: Collection) -> str:
-    """Return a warning if a collection on a cluster has no replicas; else "", as when the key may not see the nodes."""
+    """Return a warning if a clustered collection has no replicas, or "" if it has some or we cannot tell."""
     try:
         with translate_errors():
             nodes = len(getattr(await client.cluster_status(), "peers", ()))
@@ -184,7 +184,7 @@ async def explain_single_copy(client: AsyncQdrantClient, collection: Collection)
 
 
 async def ensure(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Create the collection, its payload indexes and the alias, as far as they are missing.
+    """Create the collection, its payload indexes and the alias if they are missing.
 
     Raises ModelMismatchError if the collection in use belongs to another model, and there is no migration to this one.
     """
@@ -211,15 +211,13 @@ async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
             if description.name.startswith(f"{app}-"):
                 metadata = (await client.get_collection(description.name)).config.metadata or {}
                 collection = Collection(app, str(metadata.get("model")), int(metadata.get("dimension", 0)))
-                if (
-                    collection.name == description.name
-                ):  # else it belongs to a deployment whose name begins with this one's
+                if collection.name == description.name:  # skip deployments whose names share our prefix
                     own_collections.append(collection)
     return own_collections
 
 
 async def resolve_collection(client: AsyncQdrantClient, collection: Collection) -> Collection:
-    """Return a model's collection under its original name: the model's folder may have another path now."""
+    """Find a model's existing collection, even if the model's folder has since moved."""
     key = identify_model(collection.model)
     if key == collection.model:
         return collection
@@ -233,7 +231,7 @@ async def resolve_collection(client: AsyncQdrantClient, collection: Collection) 
 
 
 async def prepare(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Create the collection beside the one in use."""
+    """Create a new collection alongside the active one."""
     with translate_errors():
         _check_version((await client.info()).version)
         await _create(client, collection)
@@ -266,7 +264,7 @@ async def switch_alias(client: AsyncQdrantClient, collection: Collection) -> Non
 
 
 async def drop_others(client: AsyncQdrantClient, collection: Collection) -> list[str]:
-    """Delete all collections of a deployment except one; return their names."""
+    """Delete all collections of a deployment except one and return their names."""
     names = [candidate.name for candidate in await collections(client, collection.app) if candidate != collection]
     with translate_errors():
         for name in names:
@@ -303,7 +301,7 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
 
-    # Even an index that exists is a change for the whole cluster, which would wait for a dead node.
+    # Recreating an existing index is still a cluster-wide change, which would block on a dead node.
     indexed_fields = (await client.get_collection(collection.name)).payload_schema
     keyword = models.KeywordIndexType.KEYWORD
     integer = models.IntegerIndexType.INTEGER

@@ -1,4 +1,4 @@
-"""Read everything in the collection in use on a Qdrant server, for an audit, whatever its model."""
+"""Read the entire active collection on a Qdrant server for an audit, regardless of its model."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class QdrantDump:
         return len(await self.find_stored(identifiers))
 
     async def find_stored(self, identifiers: Sequence[str]) -> list[str]:
-        """Return those of these ids that have a point, once for each collection that has one."""
+        """Return the ids that have a point, repeated for each collection that contains them."""
         stored_ids: list[str] = []
         for name in await self._list_collections():
             for start in range(0, len(identifiers), _PAGE_POINTS):
@@ -82,7 +82,7 @@ class QdrantDump:
         )
 
     def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
-        """Return the owner digest by which this index identifies a scope."""
+        """Return the digest that identifies a scope in this index."""
         return owner(scope, kind)
 
     async def close(self) -> None:

@@ -1,11 +1,11 @@
 """Change the embedding model on a Qdrant server, while searches continue in the old model's collection.
 
-1. The new collection is filled from the log, beside the old one, which its workers keep up to date. Its checkpoints are
-   in it, so an interrupted migration continues where it stopped.
-2. Sample memories from the whole log are searched by their own texts in both collections. If the new one finds fewer of
-   them, it is not used unless a person accepts that (`accept`).
-3. The alias is switched in one step. The old collection stays, and is correct as long as its workers run. Delete it
-   with a separate call once no gateway uses the old model.
+1. The new collection is filled from the log while workers keep the old one up to date. It stores its own checkpoints,
+   so an interrupted migration can resume.
+2. Sample memories are searched for by their own text in both collections. If the new collection finds fewer, it is only
+   used with `accept`.
+3. The alias is switched atomically. The old collection remains correct as long as its workers run. Delete it separately
+   once no gateway uses the old model.
 """
 
 from __future__ import annotations

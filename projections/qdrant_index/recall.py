@@ -1,7 +1,7 @@
-"""Measure how many of the true nearest neighbours a Qdrant server's own index finds, in the largest scopes.
+"""Measure the recall of a Qdrant server's approximate index in the largest scopes.
 
-Queries are stored vectors, which are near the data, and means of two of them, which lie between: an HNSW index finds
-neighbours of the former more easily.
+There are two kinds of query: stored vectors, and the means of two stored vectors. An HNSW index finds neighbours of the
+first kind more easily.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ async def measure_recalls(
     client: AsyncQdrantClient, collection: Collection, *, scopes: int = 5, samples: int = 50, seed: int = 0
 ) -> Sequence[Recall]:
     """Measure the `scopes` largest scopes, largest first. Raises Unavailable."""
-    generator = random.Random(seed)  # noqa: S311 -- it draws samples
+    generator = random.Random(seed)  # noqa: S311 -- not for security
     with translate_errors():
         owners = (await client.facet(collection.name, OWNER, limit=scopes, exact=True)).hits
         recalls = []
@@ -59,7 +59,7 @@ async def measure_recalls(
 async def _measure_recall(
     client: AsyncQdrantClient, collection: Collection, scope_filter: models.Filter, queries: Sequence[np.ndarray]
 ) -> float:
-    """Return the mean share of each query's exact nearest neighbours that the approximate search finds, too."""
+    """Return the mean fraction of the exact nearest neighbours that approximate search also finds."""
     shares = []
     for query in queries:
         ids: list[set[object]] = []

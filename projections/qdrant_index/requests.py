@@ -1,7 +1,7 @@
-"""A queue by which gateways ask workers to embed messages. Each request is a point in the model's collection.
+"""A queue that gateways use to ask workers to embed messages. Each request is a point in the model's collection.
 
-A request names a tenant and a message id, but no person. It has no owner, so no search finds it. The worker of its
-partition deletes it. The next search resends a lost request.
+A request contains a tenant and a message id, but no user. It has no owner, so searches never find it. The partition's
+worker deletes it, and the next search resends any lost request.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class RequestQueue:
             await self._client.upsert(self._collection.name, [point], wait=False)
 
     async def read(self, partitions: Sequence[int]) -> list[EmbeddingRequest]:
-        """Return some of the requests of these partitions."""
+        """Return a batch of requests for these partitions."""
         partition_filter = models.Filter(
             must=[models.FieldCondition(key=REQUEST, match=models.MatchAny(any=list(partitions)))]
         )

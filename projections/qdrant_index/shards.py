@@ -1,7 +1,7 @@
-"""Tell in which shard of a collection Qdrant keeps a point.
+"""Compute which shard of a collection contains a point.
 
-Qdrant's public API does not say, so this follows its consistent hashing: a ring with 100 places for each shard, hashed
-with SipHash-2-4. Qdrant keeps that stable, since its stored points depend on it. A test compares it with a server.
+Qdrant has no API for this, so we reproduce its consistent hashing: a ring with 100 positions per shard, hashed with
+SipHash-2-4. The scheme is stable, since stored points depend on it, and a test checks it against a server.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _MASK = (1 << 64) - 1
 
 
 def locate_shard(identifier: uuid.UUID, shards: int) -> int:
-    """Return the number of a point's shard, in a collection of so many shards."""
+    """Return a point's shard number, given the collection's shard count."""
     ring = _make_ring(shards)
     # The point belongs to the first place at or after its hash. Past the last place, the ring wraps around.
     place = bisect_left(ring, (_siphash(_UUID_PREFIX + identifier.bytes), 0))
@@ -28,7 +28,7 @@ def locate_shard(identifier: uuid.UUID, shards: int) -> int:
 
 @cache
 def spread_id(first: uuid.UUID, shards: int) -> tuple[str, ...]:
-    """Return one id in each shard: `first`, and then ids that are derived from it."""
+    """Return one id per shard, starting with `first` and deriving the others from it."""
     ids_by_shard = {locate_shard(first, shards): first}
     numbers = count()
     while len(ids_by_shard) < shards:

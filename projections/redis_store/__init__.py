@@ -1,1 +1,1 @@
-"""The views in Redis."""
+"""The Redis store for the views."""

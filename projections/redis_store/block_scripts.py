@@ -1,9 +1,9 @@
-"""The Lua that finds the blocks of an index, deletes those whose rows leave it, and queues the indexes that lack some.
+"""Lua scripts that list an index's blocks, delete outdated blocks, and queue indexes that need new ones.
 
-Each partition has a queue, a sorted set of index names. An index that is searched by words is in the queue exactly
-while 64 or more of its rows could be in a block of words and are not. Every transaction that changes the index's rows
-or blocks maintains this invariant. So the queue survives a projector, a rebuild fills it, and the name of an erased
-person leaves it.
+Each partition has a queue, stored as a sorted set of index names. A keyword-searchable index is queued exactly when 64
+or more of its eligible rows are not in a block. Every transaction that changes the index's rows or blocks maintains
+this invariant. The queue therefore survives projector restarts, is filled by a rebuild, and drops the names of erased
+users.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ local function list_blocks(key)
   return blocks
 end
 """
-"""The blocks of an index are a hash. A field is the first score, the last one, the number of rows and the name.
+"""An index's blocks are stored in a hash. Each field name consists of the first score, last score, row count and name.
 
 The name ends with the block format, except in format 1. So releases that share the views read only their own blocks,
 while an erasure by any release deletes the blocks of all.
@@ -45,7 +45,7 @@ for n, key in ipairs(KEYS) do
   end
 end
 """)
-"""Part of a batch's transaction. KEYS the blocks of indexes; ARGV for each, the scores of the rows that leave it."""
+"""Runs inside a batch's transaction. KEYS are block hashes, and ARGV has the scores of the rows removed from each."""
 
 QUEUE = f"""{LIST_BLOCKS}
 local function lacks_block(index, blocks)
@@ -84,4 +84,4 @@ The last member of a set is read with `REV`, because Kvrocks reaches rank -1 by 
 UPDATE_QUEUE = Script(f"""{QUEUE}
 for n, name in ipairs(ARGV) do update_queue(KEYS[1], name, KEYS[2 * n], KEYS[2 * n + 1]) end
 """)
-"""The end of a batch's transaction. KEYS the queue, then each index and its blocks; ARGV the names of the indexes."""
+"""Runs at the end of a batch. KEYS are the queue, then each index and its blocks. ARGV has the index names."""

@@ -1,13 +1,13 @@
-"""Measure how full the server of the views is: Redis' memory, or Kvrocks' disk.
+"""Measure the store's memory usage on Redis, or its disk usage on Kvrocks.
 
-1. In a cluster, the fullest node counts.
-2. A measurement is cached for a tenth of a second, and concurrent callers share the request. While there is more
-   room than anybody could fill meanwhile, `measure_room` uses it for two seconds.
-3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
-4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
-   use, and the last measurement stands while that copy is being written. Without one, the usage is unknown.
-5. A large batch may not fit long before the limit. Only its projector sees that, so it leaves a flag in the store, and
-   the store then counts as wholly used.
+1. In a cluster, the fullest node is reported.
+2. Measurements are cached for 0.1 seconds, and concurrent callers share a request. `measure_room` reuses one for two
+   seconds if there is too much free space to fill in that time.
+3. If the server does not respond, the last measurement is used. If it rejects INFO, the usage is unknown.
+4. Kvrocks erases data by compaction, which writes a second copy of its files, so its limit is half of the usable disk.
+   During a compaction, the last measurement is used if there is one.
+5. A large batch can fail well before the limit. Only its projector sees this, so it sets a flag that marks the store as
+   full.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ _STALLED = (
     " revocations wait behind it. Enlarge the store (Redis' maxmemory, or Kvrocks' disk); nothing is lost"
 )
 _STALL_FLAG_SECONDS = 30
-"""A stalled projector renews its flag with each attempt, so this only ends the flag of a projector that is gone."""
-# A Redis without memory lets a script write once that script has deleted something.
+"""A stalled projector renews the flag on every attempt, so the flag only expires once that projector is gone."""
+# When out of memory, Redis only lets a script write after it has deleted something.
 _MARK_STALL = Script("redis.call('DEL', KEYS[1]); return redis.call('SET', KEYS[1], '1', 'EX', ARGV[1])")
 
 
@@ -61,10 +61,10 @@ class Usage(NamedTuple):
 
 
 class StoreCapacity:
-    """Measures the free capacity of the views' server. For use on one event loop."""
+    """Measures the store's free capacity. Use it from a single event loop."""
 
     def __init__(self, client: Client, app: str, partitions: int, full_percent: int) -> None:
-        """The store counts as full from `full_percent` of its limit; with 0 it never does."""
+        """The store is considered full at `full_percent` of its limit. Pass 0 to disable this."""
         self._wire = RedisTransport(client)
         self._keys = [PartitionKeys(app, FIRST, partition).checkpoint for partition in range(partitions)]
         self._full_percent = full_percent
@@ -90,7 +90,7 @@ class StoreCapacity:
         return self._usage
 
     async def measure_room(self) -> float:
-        """Return how many bytes may be added until the store counts as full; infinity if that is unknown."""
+        """Return how many bytes can be added before the store is full, or infinity if unknown."""
         if not self._full_percent:
             return math.inf
 
@@ -104,7 +104,7 @@ class StoreCapacity:
         return math.inf if usage is None else usage.limit * self._full_percent / 100 - usage.used
 
     async def explain_full(self) -> str:
-        """Return why nothing may be added now, or "" if there is room."""
+        """Explain why the store cannot accept new data, or return "" if it can."""
         await self.measure()
         if self._is_stalled:
             return _STALLED
@@ -157,7 +157,7 @@ class StoreCapacity:
 
     async def _read_usage(self) -> Usage | None:
         if self._has_warned or time.monotonic() >= self._discover_at:
-            for key in self._keys:  # A cluster redirects these requests, and so names its nodes.
+            for key in self._keys:  # The redirects reveal the cluster's nodes.
                 await self._wire.ask(("EXISTS", key))
             self._discover_at = time.monotonic() + _DISCOVERY_SECONDS
 
@@ -189,7 +189,7 @@ def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
 
 
 def parse_disk_usage(info: Mapping[str, str]) -> Usage:
-    """Compare the size of Kvrocks' data with the size up to which a compaction fits; that is 0 if it is unknown.
+    """Return Kvrocks' data size, and the largest size at which a compaction still fits (0 if unknown).
 
     Other programs' files only lower the limit.
     """

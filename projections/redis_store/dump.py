@@ -22,10 +22,9 @@ _WRONG_MEMBER = (0, "?")
 
 
 class RedisDump:
-    """Reads the keys that `RedisStore` writes. It sees every key that does not change meanwhile at least once."""
+    """Reads the keys that `RedisStore` writes. Keys that do not change during the scan are seen at least once."""
 
     def __init__(self, client: Client, *, app: str = "mnemolog") -> None:
-        """`app` is the deployment's name."""
         self._redis = RedisTransport(client)
         self._versions = VersionTracker(self._redis, app, None)
 
@@ -36,7 +35,7 @@ class RedisDump:
             stored = parse_checkpoint(text)
             if not isinstance(stored, str):
                 return None if stored == DISCARDED else stored
-            # A text names the version of the views that the partition has moved to.
+            # A string is the version that the partition has moved to.
             self._versions.follow(partition, stored)
         return None
 
@@ -74,7 +73,7 @@ class RedisDump:
         """Return the names of the lists that lack some of these fact offsets."""
         layout = await self._versions.names(partition)
         incomplete_lists = list[str]()
-        # Most lists are a memory's, and short: their first offsets are read together.
+        # Most lists belong to a single memory and are short, so their first pages are fetched together.
         first_pages = await self._redis.ask(
             *(("LRANGE", layout.offsets(name), 0, _SHORT_LIST_OFFSETS) for name, _ in expected)
         )
@@ -100,7 +99,7 @@ class RedisDump:
         scores = page[1::2]
         digest = size = 0
         while True:
-            # Every score must be 0: another one would change the order in which pages are read.
+            # Every score must be 0, since any other value would change the page order.
             pairs = zip(members, scores, strict=True)
             digest += digest_members(
                 unpack_member(member, stem) if score == b"0" else _WRONG_MEMBER for member, score in pairs
@@ -116,7 +115,7 @@ class RedisDump:
         return digest, size
 
     async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
-        """Return the next members of a set, and their scores. By rank, Kvrocks would walk through all earlier ones."""
+        """Return a set's next members and their scores. Paging by rank would make Kvrocks scan all earlier members."""
         (page,) = await self._redis.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
         members = sorted(member for member in page if member > last)  # Other scores may break the order.
         return members, (await self._redis.ask(("ZMSCORE", key, *members)))[0] if members else []

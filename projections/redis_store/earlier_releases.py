@@ -1,7 +1,7 @@
-"""The views that earlier releases have left in Redis.
+"""Find and delete the views that earlier releases left in Redis.
 
-During an upgrade they serve the gateways that are not replaced yet, and their own projectors keep them up to date. Once
-those projectors have stopped, no erasure reaches the old views. So an operator or `AbandonedViews` deletes them.
+During an upgrade, old gateways still read these views and old projectors still update them. Once those projectors stop,
+erasures no longer reach the views, so an operator or `AbandonedViews` must delete them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ class EarlierViews:
     """Finds and deletes the views of earlier releases."""
 
     def __init__(self, wire: RedisTransport, app: str, partitions: int) -> None:
-        """`app` is the deployment's name."""
         self._wire = wire
         self._app = app
         self._partitions = range(partitions)
@@ -60,12 +59,12 @@ class AbandonedViews:
         self._partition = partition
         self._clock = clock
         self._behind_since: Mapping[tuple[PartitionKeys, int], float] = {}
-        """When each of the views was first seen behind. The key has its offset, so progress restarts the wait."""
+        """When each view was first seen lagging. The key includes the offset, so any progress restarts the wait."""
 
     async def drop_due(self, projected: int) -> bool:
         """Delete the views that have been stalled behind the offset `projected` for too long.
 
-        Return whether any were.
+        Returns whether anything was deleted.
         """
         now = self._clock()
         offsets = await self._views.read_offsets(self._partition)

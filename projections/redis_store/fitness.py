@@ -1,10 +1,10 @@
-"""Check that Redis keeps what is written: if it evicts keys, lists would silently be too short.
+"""Check that Redis does not evict keys, which would silently drop items from query results.
 
 1. The check runs before the first read or write, on a new server, and every minute, as settings can change at any time.
 2. If Redis may evict our keys, every read and write is refused, with a message that names the setting; `/health/ready`
    shows it, too.
 3. The same applies if scripts may read only declared keys: the rows in an index are not known beforehand.
-4. If Redis does not reveal its settings (an ACL without INFO), this is logged once, and Redis is used as it is.
+4. If an ACL blocks INFO, a warning is logged once and Redis is used anyway.
 5. Kvrocks has rules of its own (`kvrocks.py`).
 """
 
@@ -23,7 +23,7 @@ from mnemolog.projections.redis_store.kvrocks import require_safe_settings
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 60.0
 _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])", read_only=True)
-"""KEYS a key; ARGV another key in the same slot."""
+"""Accesses an undeclared key. KEYS has one key, and ARGV has another key in the same slot."""
 
 
 class FitnessCheck:
@@ -38,7 +38,7 @@ class FitnessCheck:
         self._scripts_checked = self._has_warned = False
 
     async def check(self, key: str) -> None:
-        """Raise Unavailable, with the remedy, unless the node that has this key keeps what is written."""
+        """Raise Unavailable, with advice, if the node that owns this key could lose data."""
         # Without INFO, every connection seems to lead to a new server.
         is_same_server = self._has_warned or self._servers_met == self._wire.servers_met
         if is_same_server and time.monotonic() < self._valid_until:

@@ -1,10 +1,10 @@
-"""What differs on Apache Kvrocks, which speaks Redis' protocol and keeps its data on disk, in RocksDB.
+"""Support for Apache Kvrocks, a Redis-compatible server that stores its data on disk in RocksDB.
 
 Settings that would break a guarantee are rejected. Erased rows leave Kvrocks' files through a compaction.
 
-RocksDB's manifest keeps the first and last key of every file that it has had, and our keys contain names. Kvrocks has
-no setting or command that rewrites the manifest; only a restart does. So each compaction leaves a flag, which counts
-for as long as the same process runs.
+RocksDB's manifest records the first and last key of every file, including deleted files, and our keys contain names.
+Only a restart rewrites the manifest. Each compaction therefore sets a flag that stays in effect until the server
+restarts.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ REQUIRED_SETTINGS = {
     "lua-strict-key-accessing": ("no", "reads could see a partial write"),
     "cluster-enabled": ("no", "only one node would remove erased data from its files"),
 }
-"""By name, the value that a setting must have, and what another value would cause."""
+"""The required value of each setting, and the consequence of any other value."""
 
 
 async def require_safe_settings(link: Link) -> None:
     """Raise Unavailable, with the remedy, if the server's version or settings would break a guarantee."""
     version = (await link.read_info("server"))["kvrocks_version"]
-    # A build from between two releases has no number.
+    # Development builds have no version number.
     numbers = tuple(map(int, re.findall(r"\d+", version)))
     if numbers and numbers < _OLDEST_VERSION:
         message = f"Kvrocks {version} is too old: use {'.'.join(map(str, _OLDEST_VERSION))} or newer"
@@ -68,7 +68,7 @@ async def require_safe_settings(link: Link) -> None:
 
 
 async def compact(link: Link, app: str, since: int, on_progress: Callable[[], Awaitable[None]]) -> None:
-    """Rewrite the files without the rows that were deleted from the timestamp `since` until now. Raises Unavailable.
+    """Compact the database to remove rows deleted since the timestamp `since`. Raises Unavailable.
 
     All steps use one connection, so that a restart of the server is not mistaken for the end of the compaction.
     """
@@ -104,7 +104,7 @@ async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
 
 
 async def _read_run_names(link: Link) -> list[str]:
-    """Return the names that stand for the server's process, which has no run id: its pid and its start.
+    """Return identifiers for the server process, built from its pid and start time because Kvrocks has no run id.
 
     The start is computed from two clocks in whole seconds, so another reading may be off by one.
     """

@@ -8,7 +8,7 @@ _ABSENT = frozenset({"fail", "handshake", "noaddr"})
 
 
 async def list_masters(link: Link) -> list[tuple[str, int]]:
-    """Return host and port of each master; nothing for a single Redis. An empty host means the configured one.
+    """Return each master's host and port, or [] for a standalone Redis. An empty host means the configured host.
 
     Masters without slots are included, unless they are down: their files may have the rows of slots that have moved.
     """

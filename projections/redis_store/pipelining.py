@@ -1,6 +1,6 @@
-"""Pipeline reads: those of one partition that begin in the same pass of the event loop share a round trip.
+"""Pipeline the reads of a partition that start in the same event loop iteration, so that they share a round trip.
 
-The first caller sends them all, in the order in which they began. So a lone read needs no task and waits for no timer.
+The first caller sends them all in order, so a single read needs no extra task or timer.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script, ScriptCall
 
 _MOST_READS = 16
-"""A read waits for all replies of its batch, and each may have a megabyte."""
+"""Each read waits for every reply in its batch, and a reply can be a megabyte."""
 
 
 @dataclass(slots=True)
@@ -33,7 +33,7 @@ class ReadPipeline:
     def __init__(self, wire: RedisTransport) -> None:
         self._wire = wire
         self._open_batches: dict[str | bytes, _Batch] = {}
-        """By a partition's checkpoint key, the batch that reads can still join."""
+        """The batch that new reads can still join, keyed by the partition's checkpoint key."""
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script whose first key is its partition's checkpoint, and return its reply. Raises Unavailable."""
@@ -53,7 +53,7 @@ class ReadPipeline:
         return batch.replies[place]
 
     async def _send_batch(self, first: ScriptCall) -> Any:
-        """Send a call with those that join it, and return its own reply."""
+        """Send a call together with any that join it, and return its own reply."""
         batch = _Batch([first])
         try:
             await self._collect_calls(first.keys[0], batch)

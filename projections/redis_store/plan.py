@@ -2,8 +2,8 @@
 
 1. A row is a string, and an index a sorted set in which every score is 0 (`packing.py`). A page can start after any
    member, whatever has changed before it.
-2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it is deleted
-   with the last row of its index.
+2. Another sorted set, the directory, contains all index names. A name may contain user text, so it is deleted with the
+   index's last row.
 3. `Drop` deletes the row, its places and the blocks that cover them. The files of Redis contain the
    row until they are rewritten, which `files.py` takes care of.
 
@@ -68,7 +68,7 @@ class PartitionKeys:
 
     @property
     def last_command(self) -> str:
-        """The key of the checkpoint's command."""
+        """The key that stores the checkpoint's command."""
         return self.prefix + "command"
 
     @cached_property
@@ -78,7 +78,7 @@ class PartitionKeys:
 
     @property
     def directory(self) -> str:
-        """The key of the set of all indexes' names."""
+        """The key of the set that contains all index names."""
         return self.prefix + "indexes"
 
     @property
@@ -161,7 +161,7 @@ class Plan:
         yield from _split(("UNLINK",), dropped_keys)
         yield from _split(("MSET",), keys_and_values)
 
-        if self._vacated:  # In a script, because a block may be added until the transaction runs.
+        if self._vacated:  # Use a script, because blocks may be added before the transaction runs.
             scores = map(" ".join, self._vacated.values())
             yield ("EVAL", DROP_BLOCKS.text, len(self._vacated), *map(names.blocks, self._vacated), *scores)
 
@@ -193,7 +193,7 @@ def _load(key: str, stored: bytes | None) -> _Row:
 
 def _apply_op(row: _Row, op: RowOp) -> None:
     """Apply an op to a row in memory."""
-    match op:  # The most frequent come first, and without captures, which would double their cost.
+    match op:  # Common cases come first and avoid captures, which would double their cost.
         case Rank():
             row.fields = row.fields or {}
             row.places[op.family] = (op.into, op.score)

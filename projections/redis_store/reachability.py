@@ -1,4 +1,4 @@
-"""Find the keys that this process cannot reach. In a cluster, it may have lost the path to only one node."""
+"""Find the keys that this process cannot reach. In a cluster, a single node may be unreachable."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mnemolog.projections.redis_store.client import RedisNode, RedisTransport, S
 
 
 async def find_unreachable(wire: RedisTransport, keys: Iterable[str]) -> dict[str, str]:
-    """Return the error of each key that cannot be read. This takes one round trip to each node, while no slot moves."""
+    """Return the error for each unreachable key. This takes one round trip per node unless slots are moving."""
     errors: dict[str, str] = {}
 
     async def probe_key(key: str) -> None:

@@ -16,7 +16,7 @@ from mnemolog.projections.redis_store.versions import CURRENT
 _PRELUDE = f"""
 if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 {LUA}"""
-"""Views of another release may have other types under the same keys, so only their checkpoint is read."""
+"""Another release's views may use other types for the same keys, so only their checkpoint is read."""
 
 
 def _make_script(body: str) -> Script:
@@ -24,7 +24,10 @@ def _make_script(body: str) -> Script:
 
 
 def _make_writing_script(body: str) -> Script:
-    """Return a script whose last argument is the checkpoint's key. In `KEYS`, it would end a WATCH on Kvrocks."""
+    """Build a script that takes the checkpoint key as its last argument.
+
+    In `KEYS`, it would abort a WATCH on Kvrocks.
+    """
     return Script(f"local at = redis.call('GET', ARGV[#ARGV]){_PRELUDE}{body}")
 
 

@@ -1,6 +1,6 @@
-"""Several versions of the projections in one Redis: which one is live, and how another one takes over.
+"""Track which version of the projections is live in Redis, and switch between versions.
 
-1. The key `{app}:v{VERSION}:live` names the live version of a release's views; without it, that is `FIRST`.
+1. The key `{app}:v{VERSION}:live` stores a release's live version, which defaults to `FIRST`.
 2. A partition is handed over by one transaction on two checkpoints in the same slot. The new version must have caught
    up with the old version, whose checkpoint is then replaced by `moved` and the new version's name. Projectors and
    readers read the checkpoint anyway, so none of them uses an abandoned version.
@@ -10,17 +10,17 @@ A lease (`hold_lease`) ensures that only one rebuild runs:
 
 1. It contains the owner's name, and only the owner renews or releases it. Processes of the same rebuild share the name,
    and the lease lasts as long as any of them works.
-2. An owner that could not renew it in time stops, as another may have it.
+2. An owner that fails to renew the lease in time stops, since another process may have acquired it.
 3. The lease of a killed process expires.
 
-Discarded views (`discard`, `remove`) are refused at once, and deleted by the projector that fills them again:
+Discarded views (`discard`, `remove`) become unreadable immediately, and the projector deletes them before refilling:
 
 1. The checkpoint marks them as discarded, so readers are refused as if the partition had been lost.
 2. The first new batch is written after the last old key is deleted, even if a projector was interrupted in between.
 3. Keys are deleted in transactions that watch the checkpoint, so a late process never deletes new data.
-4. A checkpoint names the `VERSION` of the views, and their *filling*: a random name that they get with their first
-   batch. By it, readers notice views that were emptied and are being filled again. The name ends with the offsets of
-   the facts that were skipped then.
+4. A checkpoint includes the `VERSION` of the views and their *filling*, a random name assigned with the first batch.
+   This lets readers detect views that were emptied and are being refilled. The name ends with the offsets of the facts
+   that were skipped at that time.
 """
 
 from __future__ import annotations
@@ -43,19 +43,22 @@ from mnemolog.projections.views import VERSION
 SECONDS = 30.0
 """How long a lease lasts without a renewal."""
 _RENEWALS = 3
-"""How often it is renewed within that time, so that one failed renewal does not lose it."""
+"""The number of renewals per lease period, so that a single failed renewal does not lose the lease."""
 
 _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2]) or 0")
-"""KEYS lease; ARGV owner, duration in ms from now -> 1 if the owner still has it."""
+"""Extends the lease by ARGV[2] ms, and returns 1 if ARGV[1] still owns it."""
 _RELEASE = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('UNLINK', KEYS[1]) or 0")
-"""KEYS lease; ARGV owner. An expiry of 0 ms would not do: Kvrocks keeps such a key until the next millisecond."""
+"""Releases the lease if ARGV[1] owns it.
+
+Expiring it is not enough, because Kvrocks keeps the key for another millisecond.
+"""
 
 
 @contextlib.asynccontextmanager
 async def hold_lease(
     wire: RedisTransport, key: str, name: str, activity: str, seconds: float = SECONDS
 ) -> AsyncIterator[None]:
-    """Hold a lease during the body. Raises Unavailable if another owner has it, or if it is lost meanwhile."""
+    """Hold a lease for the duration of the block. Raises Unavailable if it is already taken, or is lost."""
     loop = asyncio.get_running_loop()
     duration_ms = round(seconds * 1_000)
     lease_timeout = asyncio.timeout_at(loop.time() + seconds)
@@ -68,7 +71,7 @@ async def hold_lease(
         has_lease = True
         while has_lease:
             await asyncio.sleep(seconds / _RENEWALS)
-            # The time is taken before the request, so this process never outlasts the lease in Redis.
+            # Read the clock before the request, so that our deadline is never later than the lease's.
             until = loop.time() + seconds
             with contextlib.suppress(Unavailable):
                 has_lease = bool(await wire.run(_RENEW, [key], name, duration_ms))
@@ -101,7 +104,7 @@ CURRENT = f" v{VERSION} "
 
 
 def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
-    """Return a checkpoint as it is stored."""
+    """Encode a checkpoint for storage."""
     separator = " " if checkpoint == DISCARDED else f"{CURRENT}{filling} "
     return f"{checkpoint.offset}{separator}{checkpoint.position}"
 
@@ -158,7 +161,7 @@ def live_key(app: str, release: int = VERSION) -> str:
 
 
 class VersionTracker:
-    """The version in which each partition is read and written, as far as this process knows."""
+    """Tracks this process's knowledge of each partition's current version."""
 
     def __init__(self, wire: RedisTransport, app: str, pinned: str | None) -> None:
         """With `pinned`, only that version is used."""
@@ -180,7 +183,7 @@ class VersionTracker:
         self._moved[partition] = version
 
     async def refresh_version(self, partition: int) -> bool:
-        """Ask Redis for the live version; return whether it differs from the one used for this partition."""
+        """Ask Redis for the live version and return whether it differs from the one used for this partition."""
         if self._pinned is not None:
             return False
         before = self._moved.pop(partition, self._live)
@@ -219,7 +222,7 @@ class RedisVersions:
         return stored if isinstance(stored, str) else None
 
     async def has_keys(self, version: str, partitions: Iterable[int]) -> bool:
-        """Return whether anything of a version is stored."""
+        """Return whether any data is stored for a version."""
         for partition in partitions:
             (exists,) = await self._wire.ask(("EXISTS", PartitionKeys(self._app, version, partition).checkpoint))
             if exists:
@@ -227,7 +230,7 @@ class RedisVersions:
         return False
 
     async def move(self, partition: int, old: str, new: str) -> bool:
-        """Hand a partition over. Return False, and change nothing, if the new version is behind the old one.
+        """Switch a partition to the new version. If that version is behind, do nothing and return False.
 
         Also returns False if a checkpoint changes meanwhile.
         """
@@ -257,8 +260,8 @@ class RedisVersions:
     async def drop(self, version: str, partitions: Iterable[int]) -> AsyncIterator[int]:
         """Delete every key of a version in small steps; yield the number deleted so far.
 
-        The checkpoints go last, so that `has_keys` finds what an interruption leaves. Raises ValueError if the version
-        is live.
+        Checkpoints are deleted last, so that `has_keys` finds any leftovers after an interruption. Raises ValueError if
+        the version is live.
         """
         if version == await self.live():
             message = f"version {version} of the projections is live"
@@ -266,7 +269,7 @@ class RedisVersions:
 
         checkpoints = [PartitionKeys(self._app, version, partition).checkpoint for partition in partitions]
         spared = {checkpoint.encode() for checkpoint in checkpoints}
-        for checkpoint in checkpoints:  # A cluster redirects these requests, and so names its nodes.
+        for checkpoint in checkpoints:  # The redirects reveal the cluster's nodes.
             await self._wire.ask(("EXISTS", checkpoint))
 
         deleted_count = 0
@@ -284,7 +287,7 @@ class RedisVersions:
 
 
 DISCARDED = Checkpoint(-1, START)
-"""Stored in place of the checkpoint of discarded views: lower than any reader expects."""
+"""The checkpoint of discarded views, which is lower than any reader expects."""
 
 
 async def discard(link: Link, names: PartitionKeys) -> None:
@@ -296,7 +299,7 @@ async def discard(link: Link, names: PartitionKeys) -> None:
 
 
 async def remove(link: Link, names: PartitionKeys) -> None:
-    """Delete discarded views, the checkpoint last. Stop if another process has already done so."""
+    """Delete discarded views, leaving the checkpoint until last. Stops if another process has already done so."""
     checkpoint_key = names.checkpoint.encode()
     # SCAN comes before WATCH, because some services refuse it while a key is watched.
     async for keys in scan_for_deletion(link, names.prefix, checkpoint_key):
@@ -311,6 +314,6 @@ async def _unlink_discarded(link: Link, checkpoint_key: bytes, keys: Iterable[by
     if parse_checkpoint(text) != DISCARDED:
         await link.ask(("UNWATCH",))
         return False
-    # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
+    # Readers from an earlier release trust their own checkpoint, so replace it when deleting the first of their keys.
     discard_commands = [] if text == text_of(DISCARDED).encode() else [("SET", checkpoint_key, text_of(DISCARDED))]
     return await link.transaction([*discard_commands, *(("UNLINK", key) for key in keys)]) is not None

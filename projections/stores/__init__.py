@@ -1,1 +1,1 @@
-"""The views in SQLite."""
+"""The SQLite store for the views."""

@@ -1,7 +1,7 @@
-"""Check the conditions (`Match`) on rows, in the same way for every store.
+"""Evaluate `Match` conditions on rows, consistently across all stores.
 
-A store may first search the stored JSON for the result of `trace`, which skips most rows without parsing them. `fits`
-then decides.
+A store can first search the raw JSON for the result of `trace`, which rules out most rows without parsing. `fits` makes
+the final check.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _METADATA = "metadata"
 
 
 def fits(row: Row, matches: Sequence[Match]) -> bool:
-    """Return whether a row meets all conditions. A field that is not a text never matches."""
+    """Return whether a row meets all conditions. Fields that are not strings never match."""
     return all(_meets_match(row, match) for match in matches)
 
 
@@ -31,23 +31,23 @@ def _meets_match(row: Row, match: Match) -> bool:
 
 
 def read_metadata(row: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """Return the metadata of a memory or message, which its row has as JSON text, or None."""
+    """Parse the metadata of a memory or message row, or return None if it has none."""
     text = row.get(_METADATA)
     metadata: Mapping[str, Any] | None = None if text is None else canonical_json.reread(text)
     return metadata
 
 
 def trace(match: Match) -> str:
-    """Return a text that occurs in the compact JSON of every matching row. It may occur in others, too.
+    """Return a substring that appears in the compact JSON of every matching row, and possibly in other rows.
 
-    JSON escapes each character by itself, so a part of a text becomes a part of the escaped text.
+    JSON escapes characters individually, so substrings remain substrings after escaping.
     """
     json_text = canonical_json.text(match.text)
     return json_text if match.how == "equals" else json_text[1:-1]
 
 
 def build_matches(condition: Condition | None) -> tuple[Match, ...]:
-    """Return the matches for a condition on metadata: first those that can be checked without parsing JSON."""
+    """Build the filters for a metadata condition, starting with those that need no JSON parsing."""
     if condition is None or not condition.tests:
         return ()
     return (
@@ -57,7 +57,7 @@ def build_matches(condition: Condition | None) -> tuple[Match, ...]:
 
 
 def _list_required_texts(condition: Condition) -> Iterator[str]:
-    """Yield texts that occur in the JSON of all metadata that meet a condition."""
+    """Yield substrings that must appear in the JSON of any metadata that meets a condition."""
     for test in condition.tests:
         if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # no particular key is required
             continue
@@ -65,5 +65,5 @@ def _list_required_texts(condition: Condition) -> Iterator[str]:
         # The key "a.b" requires `b":`. Without the opening quote, that fits both {"a":{"b":1}} and {"a.b":1}.
         yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
         single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
-        if isinstance(single_value, str) and parse_time(single_value) is None:  # a timestamp has many spellings
+        if isinstance(single_value, str) and parse_time(single_value) is None:  # timestamps have many formats
             yield canonical_json.text(single_value)

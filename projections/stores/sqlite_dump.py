@@ -53,8 +53,8 @@ class SqliteDump:
                 yield StoredRow(key, unpack_row(fields), _read_places(places))
             return
 
-        # One statement for all places, not one for each row. Both see the same state: a connection keeps its
-        # snapshot until all of its statements are finished.
+        # Read all places with one statement. Both queries see the same state, because a connection keeps its snapshot
+        # until all of its statements finish.
         rows = self._db.execute(f"{_ROWS} ORDER BY id")
         places = self._db.execute(f"{_PLACES} ORDER BY r.id")
         next_place = next(places, None)

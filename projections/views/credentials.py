@@ -1,4 +1,4 @@
-"""The view of valid credentials: found by the id of a client or key, or by the hash of a token; listed by tenant."""
+"""The view of valid credentials, indexed by client id, key id, token hash and tenant."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """The view of soft-deleted data that is not erased yet: one row per entity, ordered by when it was hidden.
 
-1. The retention worker finds here the entities that are due for erasure. The operator sees how many wait, and for how
-   long.
+1. The retention worker uses this view to find data that is due for erasure. Operators use it to monitor the backlog.
 2. `OwnerErased` hides rows at once, but they are removed later, in batches. So every read of memories and messages
    first looks up the unfinished erasures, and filters out the rows that they hide.
 """
@@ -39,7 +38,7 @@ def view(fact: Fact) -> Sequence[Op]:
 
 
 def list_as_hidden(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
-    """Return the changes that list a hidden stream, or one hidden entry of it, as waiting for erasure."""
+    """Return the view changes that queue a hidden stream or entry for erasure."""
     identifier = own_id(fact.stream)
     key = keys.hidden_key(fact.tenant, kind, identifier, entry)
     row = {"tenant": fact.tenant, "kind": kind, "id": identifier, "entry": entry, "since": fact.time}
@@ -51,7 +50,7 @@ def list_as_hidden(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
 
 
 def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequence[Op]:
-    """Return the changes that list the erasure which this fact ends. The row names no person, and is kept."""
+    """Return the view changes that record a finished erasure. The row is permanent and does not identify the user."""
     key = keys.erasure(fact.tenant, own_id(fact.stream))
     row = {"id": own_id(fact.stream), "kind": kind, "time": fact.time, "actor": fact.actor, "things": thing_count}
     return [
@@ -63,10 +62,10 @@ def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequ
 async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) -> ErasedBelow:
     """Return which of a tenant's memories and messages are hidden by erasures under way.
 
-    Call this before reading the rows: if an erasure ends in between, its rows are removed by then.
+    Call this before reading the rows. If an erasure finishes in between, its rows will already be gone.
     """
     index = keys.index("erased-owners", tenant)
-    if len(partitions) == 1:  # the case of every search, so avoid creating a task
+    if len(partitions) == 1:  # every search takes this path, so avoid creating a task
         pages = [await store.page(partitions[0], index)]
     else:
         pages = await asyncio.gather(*(store.page(partition, index) for partition in partitions))
@@ -76,12 +75,12 @@ async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) ->
 async def read_guarded(
     store: Store, partition: int, tenant: str, read: Callable[[], Awaitable[_T]]
 ) -> tuple[ErasedBelow, _T]:
-    """Return a partition's `erased_owners`, and the result of the read that they guard, from one round trip."""
+    """Return a partition's `erased_owners` and the result of `read`, in a single round trip."""
     return await store.read_in_order(lambda: erased_owners(store, [partition], tenant), read)
 
 
 async def read_visible(store: Store, partition: int, tenant: str, row_keys: Sequence[str]) -> list[Row | None]:
-    """Return the rows of memories or messages, in order; None for those that are missing, or hidden by an erasure."""
+    """Return memory or message rows in order, with None for those that are missing or hidden by an erasure."""
     if not row_keys:
         return []
     erased_below, rows = await read_guarded(store, partition, tenant, lambda: store.rows(partition, row_keys))

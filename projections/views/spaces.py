@@ -17,7 +17,7 @@ from mnemolog.projections.views.erasures import list_as_hidden
 def view(fact: Fact) -> Sequence[Op]:
     """Return the view changes for a fact of a space's stream.
 
-    Its sessions stay, as their reads check the space first.
+    The space's sessions are left in place, since reads check the space first.
     """
     identifier = own_id(fact.stream)
     key = keys.space(fact.tenant, identifier)
@@ -44,7 +44,7 @@ def view(fact: Fact) -> Sequence[Op]:
 
 
 def _rank_named(key: str, fact: Fact, user: str) -> Sequence[Op]:
-    """List the space of a user's named sessions under that user, and for retention."""
+    """Index the space that contains a user's named sessions, both by user and by age for retention."""
     return [
         Rank(key, "named", keys.by_invoker(keys.NAMED_SPACES, fact.tenant, user), fact.time),
         Rank(key, "age", keys.index(keys.NAMED_SPACES, fact.tenant), fact.time),
