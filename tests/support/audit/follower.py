@@ -29,10 +29,6 @@ class Follower:
     def list_events(self, user):
         return [item for (_, subject), item in self.items.items() if "event/" in subject and item.get("user") == user]
 
-    def list_texts(self, user):
-        """Return the texts of a user's memories and messages, including retired and withdrawn ones."""
-        return [item["content"] for item in self.items.values() if item.get("invoker") == user and "content" in item]
-
     def _apply(self, entry):
         key = entry["stream"], entry["subject"]
         verb = entry["what"].rpartition("-")[2]

@@ -100,6 +100,10 @@ def _query_events_by_type(story):
     return [event for event in story.memory.events(type="noted") if event.user == story.user]
 
 
+def _follow_events(story):
+    return story.store.follower.catch_up().list_events(story.user)
+
+
 def _read_evidence(story):
     """Return the shared memories that the user's answers were given. The export has only their ids."""
     answers = [record for record in story.export_records() if record.get("given")]
@@ -131,6 +135,7 @@ READERS = {
     "events": Reader(View.EVENTS, _read_events, after=_RECORDING),
     "events by user": Reader(View.EVENTS, lambda story: story.me.events(), after=_RECORDING, agrees_with="events"),
     "events by type": Reader(View.EVENTS, _query_events_by_type, after=_RECORDING, agrees_with="events"),
+    "feed's copy": Reader(View.EVENTS, _follow_events, after=_RECORDING, agrees_with="events"),
     "export": Reader(View.STORE, Story.export_records),
     "evidence": Reader(View.EVIDENCE, _read_evidence, after=["shared", "imported procedure"]),
 }

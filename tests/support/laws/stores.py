@@ -5,16 +5,24 @@ from __future__ import annotations
 import asyncio
 import io
 import time
-from contextlib import ExitStack, redirect_stderr, redirect_stdout
+from contextlib import ExitStack, nullcontext, redirect_stderr, redirect_stdout
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from unittest import mock
 
+import httpx
+
 from mnemolog import Memory
 from mnemolog.cli.main import main
+from mnemolog.domain.ports.changes import ChangeFilter, StartAgain
 from mnemolog.domain.values.times import DAY
 from mnemolog.process import clock
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.tenants import LOCAL
+from mnemolog.service.audit.change_feed import LogChanges
+from tests.support.audit.follower import Follower
 from tests.support.waiting import is_empty, until
 
 SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "private"}
@@ -32,6 +40,11 @@ class Store(ExitStack):
         super().__init__()
         self.files = Path(self.enter_context(TemporaryDirectory()))
         self.wait = self.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop)).run
+        self.follower = Follower(self._fetch_changes)
+        """It keeps its copy and its cursor through everything that happens to the store."""
+
+    def _fetch_changes(self, cursor):
+        raise NotImplementedError
 
 
 class ServerStore(Store):
@@ -40,6 +53,10 @@ class ServerStore(Store):
         self.memory = self.enter_context(Memory(server.url))
         self.operate = server.run_command
         self.where = server._where
+        self._http = self.enter_context(httpx.Client(base_url=server.url, trust_env=False, timeout=60))
+
+    def _fetch_changes(self, cursor):
+        return self._http.get("/audit/changes", params={"after": cursor, "limit": 1_000}).json()
 
 
 class FolderStore(Store):
@@ -105,8 +122,21 @@ class FolderStore(Store):
     def _read_clock(self) -> int:
         return time.time_ns() // 1_000 + self._days_ahead * DAY
 
+    def _fetch_changes(self, cursor):
+        """Answer as the gateway would. `Memory` has no call for the feed."""
+        feed = LogChanges(lambda: nullcontext(self._log), self._views)
+        try:
+            page = self.wait(feed.poll(ChangeFilter(LOCAL), cursor, 1_000))
+        except StartAgain:
+            return {"error": {"reason": "start-again"}}
+        return {"entries": page.entries, "latest": page.after}
+
     def _open(self) -> None:
         self.memory = Memory(self._folder, **self._options)
+        self._log = FolderFiles(self._folder).log()
+        self._views = SqliteStore(FolderFiles(self._folder).connection)
 
     def _close(self) -> None:
+        self.wait(self._log.close())
+        self.wait(self._views.close())
         self.memory.close()
