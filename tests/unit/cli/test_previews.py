@@ -36,7 +36,7 @@ def count_stored(send):
     return {plural: sum(row["kind"] == kind for row in rows) for plural, kind in kinds.items()}
 
 
-def test_every_preview_of_retention_says_what_the_sweep_deletes(run, data, hold):
+def test_every_retention_preview_matches_what_the_sweep_deletes(run, data, hold):
     with open_app(data) as app:
         send = app.connect("acme")
         store_people(send, hold=hold)
@@ -70,7 +70,7 @@ def test_every_preview_of_retention_says_what_the_sweep_deletes(run, data, hold)
     )
 
 
-def test_the_preview_of_an_erasure_says_what_it_takes(run, data, hold):
+def test_an_erasure_preview_matches_what_is_erased(run, data, hold):
     kinds = ("memory", "message", "session", "space", "owner", "tenant")
     with open_app(data) as app:  # Each kind has a tenant of its name.
         ids = {kind: store_people(app.connect(kind), hold=hold).get(kind) for kind in kinds}
@@ -101,7 +101,7 @@ def test_the_preview_of_an_erasure_says_what_it_takes(run, data, hold):
             assert sum(would_go.values()) - would_go.get("usage records", 0) == sum(taken.values())
 
 
-def test_the_preview_of_a_persons_erasure_says_what_is_left(data, hold):
+def test_the_preview_of_a_persons_erasure_matches_what_remains(data, hold):
     with open_app(data) as app:
         send, bob = app.connect("acme"), app.connect("acme", "bob")
         store_people(send, hold=False)
@@ -116,7 +116,7 @@ def test_the_preview_of_a_persons_erasure_says_what_is_left(data, hold):
     assert {kind: count - left[kind] for kind, count in preview["found"].items()} == erased["erased"]
 
 
-def test_a_held_memory_does_not_stop_the_erasure_of_those_named_after_it(run, data, hold):
+def test_a_held_memory_does_not_block_erasing_the_memories_listed_after_it(run, data, hold):
     with Memory(data, model="hashing") as memory:
         ids = [memory.add("Likes tea.", user=user).id for user in ("ann", "bob")]
     if hold:

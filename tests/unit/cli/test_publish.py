@@ -36,7 +36,7 @@ def published(run: Run, file: Path | str, *options: str) -> tuple[dict[str, int]
     return json.loads(said.out), said
 
 
-def test_a_file_is_published_and_each_line_accounted_for(run: Run, tmp_path: Path) -> None:
+def test_publishing_a_file_reports_the_outcome_of_each_line(run: Run, tmp_path: Path) -> None:
     """Accepted, rejected and not valid; the complaints name their lines, the exit code says that there are some."""
     forget = {"type": "memory.delete-memory.v1", "target": {"memory": GONE}, "parts": []}
     file = lines(tmp_path / "in.jsonl", memory(), memory(), "", forget, memory(""), "{", '{"a": NaN}', memory("two"))
@@ -50,7 +50,7 @@ def test_a_file_is_published_and_each_line_accounted_for(run: Run, tmp_path: Pat
     assert [json.loads(fact)["value"]["body"]["content"] for fact in shown] == ["one", "one", "two"]
 
 
-def test_guarantee_3_the_same_file_twice_changes_nothing(run: Run, tmp_path: Path) -> None:
+def test_guarantee_3_publishing_a_file_again_stores_only_its_new_lines(run: Run, tmp_path: Path) -> None:
     """Also longer than before: what was there is repeated, what is new accepted. Another name is another run."""
     file = lines(tmp_path / "in.jsonl", memory(), memory(key="mine"))
     assert published(run, file)[0]["accepted"] == 2
@@ -73,7 +73,7 @@ def test_guarantee_3_known_lines_are_deduplicated_in_any_order(run: Run, tmp_pat
     assert (report["accepted"], report["repeated"]) == (1, 2)
 
 
-def test_a_file_of_a_code_page_is_read_if_it_is_named(run: Run, tmp_path: Path) -> None:
+def test_a_file_in_a_legacy_code_page_is_read_with_the_encoding_option(run: Run, tmp_path: Path) -> None:
     """Without that each line that needs it is refused with the cause, and the end says how many are there."""
     file = tmp_path / "in.jsonl"
     file.write_bytes("\n".join(json.dumps(memory(t), ensure_ascii=False) for t in ("tea", "café")).encode("cp1252"))
@@ -100,7 +100,7 @@ def test_no_error_shows_the_content_of_a_secrets_file(raw: bytes, run: Run, tmp_
         assert "TOP-SECRET" not in said.out + said.err
 
 
-def test_outcomes_are_heard_however_long_the_decision_takes(
+def test_outcomes_are_received_however_long_the_decision_takes(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mnemolog.cli.publish._OUTCOME_TIMEOUT_SECONDS", 1e-9)
@@ -109,7 +109,7 @@ def test_outcomes_are_heard_however_long_the_decision_takes(
     assert (report["accepted"], said.code) == (3, 0)
 
 
-def test_a_key_used_again_with_something_else_is_rejected(run: Run, tmp_path: Path) -> None:
+def test_reusing_a_key_with_different_content_is_rejected(run: Run, tmp_path: Path) -> None:
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("a", key="k"), memory("b", key="k")))
     assert (report["accepted"], report["rejected"]) == (1, 1)
     assert "line 2: rejected, key-reused" in said.err
@@ -178,7 +178,7 @@ def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:
     assert json.loads(newest)["facts"][0]["stream"].startswith("acme/memory/")
 
 
-def test_a_turn_is_published_as_data_or_as_whole_events(run: Run, tmp_path: Path) -> None:
+def test_a_turn_can_be_published_as_data_or_as_full_events(run: Run, tmp_path: Path) -> None:
     """A line's key is an event's id, and an event of another tenant is not stored under this one."""
     chat = {"user": "ann", "conversation": "shop"}
     question = {"type": "conversations.add.v1", "data": chat | {"messages": [{"role": "user", "text": "Where?"}]}}
@@ -217,7 +217,7 @@ def test_an_ignored_source_and_time_get_one_warning_each(run: Run, tmp_path: Pat
         ("https://memory.test:port/api", ""),
     ],
 )
-def test_the_token_variable_goes_only_to_its_own_server(run, tmp_path, monkeypatch, server, token):
+def test_the_token_from_the_environment_is_sent_only_to_its_own_server(run, tmp_path, monkeypatch, server, token):
     tokens = []
 
     def open_publisher(_server, **options):

@@ -43,7 +43,9 @@ def list_texts(folder: str | Path, user: str = "ann") -> list[str]:
         return sorted(entry.text for entry in memory.list(user=user))
 
 
-def test_guarantee_7_a_backup_from_the_time_of_a_hold_is_restored_without_the_person(run: Run, data: Path) -> None:
+def test_guarantee_7_a_person_erased_after_a_hold_is_not_restored_from_a_backup_made_during_the_hold(
+    run: Run, data: Path
+) -> None:
     with Memory(data) as memory:
         memory.add("Ann has asthma.", user="ann")
         memory.conversation("monday", user="ann").add("user", "I have asthma.")
@@ -57,7 +59,7 @@ def test_guarantee_7_a_backup_from_the_time_of_a_hold_is_restored_without_the_pe
     assert list_texts("restored", "bob") == ["Bob likes tea."]
 
 
-def test_guarantee_7_a_later_hold_is_placed_again_and_follows_later_lists(run: Run, data: Path) -> None:
+def test_guarantee_7_a_later_hold_is_restored_and_released_by_later_lists(run: Run, data: Path) -> None:
     """What was deleted before the hold goes. The list has neither the name nor the reason."""
     with Memory(data) as memory:
         memory.add("Cynthia signed.", user="cynthia")
@@ -82,7 +84,7 @@ def test_guarantee_7_a_later_hold_is_placed_again_and_follows_later_lists(run: R
     assert not find_files(copy, b"cynthia")
 
 
-def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) -> None:
+def test_a_restore_reapplies_undos_retirements_and_withdrawals(run: Run, data: Path) -> None:
     """The undo keeps its id, so it can still be taken back; a list never overrules a later decision."""
     with Memory(data) as memory:
         memory.add("The bank is Alpha.", user="ann", key="bank")
@@ -114,7 +116,7 @@ def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) ->
 
 
 @pytest.mark.parametrize("order", ["lie pin backup", "lie backup pin", "pin lie backup"])
-def test_an_undo_is_repeated_whenever_the_memory_was_pinned(run: Run, data: Path, order: str) -> None:
+def test_a_restore_reapplies_an_undo_whenever_the_memory_was_pinned(run: Run, data: Path, order: str) -> None:
     with Memory(data) as memory:
         bank = memory.add("The bank is Alpha.", user="ann", key="bank")
         steps = {
@@ -131,7 +133,7 @@ def test_an_undo_is_repeated_whenever_the_memory_was_pinned(run: Run, data: Path
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_random_decisions_about_pinned_memories_are_repeated(run: Run, data: Path, seed: int) -> None:
+def test_a_restore_reapplies_random_changes_to_pinned_memories(run: Run, data: Path, seed: int) -> None:
     """No text is written after the backup, so the restored folder must have the same current texts."""
     dice = random.Random(seed)
     users = [f"user-{number}" for number in range(40)]
@@ -185,7 +187,7 @@ def test_a_fact_that_was_retired_after_its_repeats_stays_retired(run: Run, data:
     assert list_texts("again") == [fact.text]
 
 
-def test_a_longer_retention_and_grace_hold_in_the_restored_folder(
+def test_longer_retention_and_grace_periods_carry_over_to_the_restored_folder(
     run: Run, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Or its first sweep would erase what the lost folder kept."""
@@ -210,7 +212,7 @@ def test_a_longer_retention_and_grace_hold_in_the_restored_folder(
     assert [json.loads(fact.value or b"")["body"]["memory_days"] for fact in policies] == [1, None]
 
 
-def test_guarantee_7_a_write_that_waited_during_the_backup_does_not_come_back(run: Run, data: Path) -> None:
+def test_guarantee_7_an_erased_write_that_was_pending_during_the_backup_is_not_restored(run: Run, data: Path) -> None:
     Memory(data).close()
     bring(data, sample_commands.add_memory("Ann has asthma."))
     shutil.copytree(data, "twin")  # a backup may decide what waits in its source, after it has copied it
@@ -244,7 +246,7 @@ def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with
         assert (len(memory.list(user="ann")), len(memory.list(user="bob"))) == (1, 0)
 
 
-def test_guarantee_7_the_list_of_another_log_is_neither_applied_nor_written_over(run: Run, data: Path) -> None:
+def test_guarantee_7_another_logs_erasure_list_is_neither_applied_nor_overwritten(run: Run, data: Path) -> None:
     """Not even when the backup holds no erasure, and the other log is the empty one that took a lost folder's place."""
     with Memory(data) as memory:
         memory.add("Ann has asthma.", user="ann")
@@ -266,7 +268,7 @@ def test_guarantee_7_the_list_of_another_log_is_neither_applied_nor_written_over
     assert not [path for path in Path().iterdir() if path.name.startswith(".")]
 
 
-def test_guarantee_7_the_list_of_a_restored_log_still_serves_later_backups(run: Run, data: Path) -> None:
+def test_guarantee_7_the_erasure_list_of_a_restored_log_still_works_for_later_backups(run: Run, data: Path) -> None:
     """Monday's backup is restored, and goes on writing the list. Tuesday's backup has data that it never knew."""
     with Memory(data) as memory:
         memory.add("Bob likes tea.", user="bob")
@@ -281,7 +283,7 @@ def test_guarantee_7_the_list_of_a_restored_log_still_serves_later_backups(run: 
     assert not find_files(Path("again"), b"asthma")
 
 
-def test_guarantee_7_the_list_of_a_repaired_folder_serves_an_earlier_backup(run: Run, data: Path) -> None:
+def test_guarantee_7_the_erasure_list_of_a_repaired_folder_works_for_an_earlier_backup(run: Run, data: Path) -> None:
     """The repair makes the lost fact anew from the views, so it has another link than in the backup."""
     with Memory(data) as memory:
         memory.add("Bob likes tea.", user="bob")
@@ -300,7 +302,7 @@ def test_guarantee_7_the_list_of_a_repaired_folder_serves_an_earlier_backup(run:
     assert list_texts("restored") == ["Ann likes tea."]
 
 
-def test_holds_and_retirements_after_a_repair_reach_an_earlier_backup(run: Run, data: Path) -> None:
+def test_holds_and_retirements_made_after_a_repair_apply_to_an_earlier_backup(run: Run, data: Path) -> None:
     """The first fact of each slot is made anew. The older list knows an undo that the repaired log has lost."""
     with Memory(data) as memory:
         entry = memory.add("Ann has asthma.", user="ann")
@@ -323,7 +325,7 @@ def test_holds_and_retirements_after_a_repair_reach_an_earlier_backup(run: Run, 
     assert (list_texts("restored"), list_texts("restored", "bob")) == ([], ["The bank is Alpha."])
 
 
-def test_a_restored_folder_learns_again_what_the_lost_one_would(run: Run, data: Path) -> None:
+def test_a_restored_folder_relearns_the_same_facts_as_the_original(run: Run, data: Path) -> None:
     """What has gone with an answer is learned again. What was deleted by itself, or has outlived a message, is not."""
     with models.serving() as model:
 
@@ -365,7 +367,9 @@ def test_a_restored_folder_learns_again_what_the_lost_one_would(run: Run, data: 
     }
 
 
-def test_a_list_replaces_only_a_list(run: Run, data: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_writing_an_erasure_list_overwrites_no_other_kind_of_file(
+    run: Run, data: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """A slip of the shell's completion must not cost a backup, or the database. A list that was cut short may go."""
     with Memory(data) as memory:
         memory.delete(memory.add("A draft.", user="ann").id)
@@ -383,7 +387,7 @@ def test_a_list_replaces_only_a_list(run: Run, data: Path, caplog: pytest.LogCap
         restore(run, target=f"restored-{size}")
 
 
-def test_the_backup_of_an_altered_fact_fails_but_is_written(run: Run, data: Path) -> None:
+def test_a_backup_with_an_altered_fact_is_written_but_reports_failure(run: Run, data: Path) -> None:
     """Otherwise the nightly job would replace all good backups before anybody noticed."""
     with Memory(data) as memory:
         memory.add("Ann owes 100.", user="ann")

@@ -59,7 +59,7 @@ def test_a_sweep_deletes_and_a_dry_run_only_counts(filled: Path, run: Run) -> No
     assert made(run("retention", "sweep", "--json"))["records"] == []
 
 
-def test_a_sweep_of_the_future_can_only_be_counted(filled: Path, run: Run) -> None:
+def test_a_sweep_as_of_a_future_time_requires_a_dry_run(filled: Path, run: Run) -> None:
     """And a time that is none is refused with what it should be."""
     assert made(run("retention", "sweep", "--as-of", "2999-01-01T00:00:00Z", "--dry-run", "--json"))["records"]
     said = run("retention", "sweep", "--as-of", "2999-01-01T00:00:00Z")
@@ -94,7 +94,7 @@ def test_guarantee_7_a_tenant_is_erased_from_every_file(filled: Path, run: Run) 
     assert run("retention", "status").out.startswith("no hidden data")
 
 
-def test_a_tenant_that_has_nothing_is_refused(filled: Path, run: Run) -> None:
+def test_erasing_a_tenant_without_data_fails(filled: Path, run: Run) -> None:
     """A mistyped name, or one whose data has gone already, is told as an owner's is: nothing was erased."""
     assert run("erase", "tenant", "acm") == (1, "", "mnemolog: this tenant has no data; check --tenant\n")
     assert run("erase", "tenant", "acme").code == 0
@@ -102,7 +102,7 @@ def test_a_tenant_that_has_nothing_is_refused(filled: Path, run: Run) -> None:
 
 
 @pytest.mark.parametrize("kind", ["owner", "memory"])
-def test_guarantee_7_a_tenant_is_erased_with_what_a_kill_left_hidden(
+def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_process(
     kind: str, data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody sees it any more, so it is found neither by its owner nor by its space; it goes all the same."""
@@ -124,7 +124,7 @@ def test_guarantee_7_a_tenant_is_erased_with_what_a_kill_left_hidden(
     assert run("retention", "status").out.startswith("no hidden data")
 
 
-def test_guarantee_7_a_tenant_is_erased_with_what_was_soft_deleted(
+def test_guarantee_7_erasing_a_tenant_includes_soft_deleted_data(
     filled: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A space and a session in it, each hidden by itself: neither waits for its grace."""
@@ -158,7 +158,7 @@ def test_a_session_or_a_space_is_erased_by_its_id(filled: Path, run: Run) -> Non
 
 
 @pytest.mark.parametrize(("runtime", "meaning"), [("kafka", "erased point in"), ("embedded", "index whose own log")])
-def test_the_status_says_what_it_has_counted_of_the_vectors(capsys, runtime, meaning):
+def test_the_status_explains_what_its_vector_count_means(capsys, runtime, meaning):
     calls = AsyncMock()
     calls.fetch.return_value.items = [describe_unerased(None, "vectors", 1, None, 0)]
     settings = Settings(runtime=runtime, qdrant="http://127.0.0.1:6333")

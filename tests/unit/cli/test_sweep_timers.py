@@ -32,7 +32,7 @@ def sweep_on(run, monkeypatch):
     return sweep
 
 
-def test_memories_expire_and_leave_after_their_grace(data, run, sweep_on):
+def test_memories_expire_and_are_erased_after_the_grace_period(data, run, sweep_on):
     next_week = datetime.now(UTC) + timedelta(days=7)
     with Memory(data, model="hashing", tenant="acme", settings={"shared": True, "keep_given": True}) as memory:
         for user in ("ann", "bob"):
@@ -57,7 +57,7 @@ def test_memories_expire_and_leave_after_their_grace(data, run, sweep_on):
     assert [text in stored for text in (b"ann is in", b"bob is in", b"Refunds take")] == [False, True, True]
 
 
-def test_sessions_are_deleted_and_leave_after_their_grace(data, sweep_on):
+def test_sessions_are_deleted_and_then_erased_after_the_grace_period(data, sweep_on):
     def create(command):
         bring(data, command)
         cut_short(data)

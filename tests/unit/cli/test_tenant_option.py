@@ -7,7 +7,7 @@ from mnemolog import Memory
 pytestmark = pytest.mark.unit
 
 
-def test_commands_mean_the_only_tenant_and_ask_if_there_are_several(data, run):
+def test_commands_default_to_the_only_tenant_and_require_one_if_there_are_several(data, run):
     assert run("tokens", "create", "--tenant", "default").code == 0
     with Memory(data, model="hashing") as memory:
         memory.add("Ann likes tea.", user="ann")
@@ -21,7 +21,7 @@ def test_commands_mean_the_only_tenant_and_ask_if_there_are_several(data, run):
 
 
 @pytest.mark.parametrize("command", ["clients create --json", "tokens create", "add tea"])
-def test_a_command_that_makes_a_second_tenant_says_so(run, command, monkeypatch):
+def test_a_command_that_creates_a_second_tenant_prints_a_notice(run, command, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     assert "second tenant" not in run("tokens", "create", "--tenant", "local").err
     assert "second tenant" not in run(*command.split(), "--tenant", "local").err

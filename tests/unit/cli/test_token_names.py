@@ -19,7 +19,7 @@ def test_a_name_belongs_to_one_token_until_that_is_revoked(run):
         assert "--name must be" in run("tokens", "create", "--name", name).err
 
 
-def test_a_name_that_would_outlive_a_person_is_refused(run, data):
+def test_a_token_name_that_contains_a_users_name_is_refused(run, data):
     with Memory(data, model="hashing") as memory:
         for user in ("ann", "maria.lopez@example.com", "Li Wei"):
             memory.add("Likes tea.", user=user)

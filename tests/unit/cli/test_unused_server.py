@@ -48,6 +48,6 @@ def test_a_folder_from_the_environment_gets_the_warning_too(monkeypatch, capsys)
 @pytest.mark.parametrize(
     "command", ["list --user ann", "publish in.jsonl --to {}", "people list --data mnemolog-data", "config show"]
 )
-def test_a_command_that_goes_where_it_was_sent_gets_no_warning(command, server, capsys):
+def test_a_command_with_an_explicit_or_expected_target_gets_no_warning(command, server, capsys):
     assert main(command.format(server).split()) == 0
     assert WARNING not in capsys.readouterr().err

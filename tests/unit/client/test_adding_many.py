@@ -12,7 +12,7 @@ from mnemolog.client.errors import Invalid
 pytestmark = pytest.mark.unit
 
 
-def test_a_request_has_a_limited_number_and_length() -> None:
+def test_each_request_is_limited_in_count_and_size() -> None:
     """Long texts make shorter lists, and a text longer than the limit goes alone: the server accepts 4 MiB."""
     sizes = [10] * 250 + [400_000] * 5 + [2_000_000, 10]
     asked = list(requests.add_many([{"text": "x" * size} for size in sizes], "ann", "assistant"))

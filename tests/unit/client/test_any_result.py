@@ -89,7 +89,7 @@ def test_a_call_is_offered_with_the_arguments_that_its_model_wrote(talk, argumen
         assert talk.regenerate(turn.question.id).calls == turn.calls
 
 
-def test_an_oversized_call_is_never_offered_and_in_a_history_leaves_the_arguments_of_the_others(url, talk, tenant):
+def test_an_oversized_call_is_never_offered_and_other_calls_keep_their_arguments(url, talk, tenant):
     inputs = {"c1": {"text": "a line " * 150_000}, "c2": {"days": 365}}
     reply = [{"type": "tool_use", "id": key, "name": "save", "input": value} for key, value in inputs.items()]
     turn = talk.begin_turn("Go.")
@@ -113,13 +113,13 @@ def test_a_published_call_that_has_lost_its_arguments_is_not_resumed(url, talk, 
 
 
 @pytest.mark.parametrize("call_id", ["c1", " ", "c" * 200_000], ids=["short", "blank", "long"])
-def test_a_large_result_leaves_room_for_any_id_that_its_call_has(talk, call_id):
+def test_a_large_result_leaves_room_for_a_call_id_of_any_length(talk, call_id):
     turn = talk.begin_turn("Go.")
     turn.finish(call_tool(call_id))
     assert has_both_ends_and_a_mark(turn.add_result(turn.calls[0], LARGE).text)
 
 
-def test_results_that_are_stored_together_share_the_room(talk):
+def test_results_that_are_stored_together_share_the_size_limit(talk):
     *large, small = talk.add_results(talk.begin_turn("Go."), {**dict.fromkeys("abcde", LARGE), "f": "Done."})
     assert all(has_both_ends_and_a_mark(message.text) for message in large)
     assert small.text == "Done."
@@ -146,7 +146,7 @@ def test_a_result_is_repaired_over_http(url, talk, tenant):
     assert json.loads(talk.messages()[-1].text) == {"page\ufffd": "cut \ufffd", "shot": "[image]"}
 
 
-def test_a_published_turn_is_stored_whatever_its_result(url, talk, tenant):
+def test_a_published_turn_is_stored_whatever_its_tool_result_contains(url, talk, tenant):
     result = {"role": "tool", "tool_call_id": "c1", "content": LARGE.replace("first", "first\ud83d")}
     publish(url, tenant, [QUESTION, call_tool("c1"), result, {"role": "assistant", "content": "Done."}])
     _, _, stored, answer = talk.messages()
@@ -162,7 +162,7 @@ def test_a_publisher_cuts_results_that_together_exceed_a_command(url, talk, tena
     assert [has_both_ends_and_a_mark(message.text) for message in talk.messages()] == [False, *[True] * 5]
 
 
-def test_an_approval_of_vercels_sdk_is_no_result(url, talk, tenant):
+def test_a_vercel_sdk_approval_is_not_treated_as_a_result(url, talk, tenant):
     link = {"toolCallId": "c1", "toolName": "refund"}
     request = {"type": "tool-approval-request", "approvalId": "a1", "toolCallId": "c1"}
     messages = [
@@ -174,7 +174,7 @@ def test_an_approval_of_vercels_sdk_is_no_result(url, talk, tenant):
     assert 'refund({"order": 7}) returned: voucher QX41' in str(talk.begin_turn("Thanks.").messages)
 
 
-def test_an_approval_of_openai_answers_only_its_own_request(url, talk, tenant):
+def test_an_openai_approval_answers_only_its_own_request(url, talk, tenant):
     messages = [
         {"type": "function_call", "call_id": "c1", "name": "track", "arguments": "{}"},
         {"type": "mcp_approval_request", "id": "a1", "name": "refund", "arguments": "{}", "server_label": "shop"},

@@ -40,7 +40,7 @@ def test_the_backoff_is_capped_after_any_number_of_retries():
     assert pause(None, 5_000, 60) == pause(None, 10, 60) == 2
 
 
-def test_calls_are_not_cut_short_by_the_bytes_of_one_request(memory):
+def test_a_call_can_exceed_the_size_limit_of_one_request(memory):
     large = [{"text": str(n), "metadata": {"file": "x" * 900_000}} for n in range(11)]
     talk = memory.conversation("chat", user="ann")
     said = talk.add_many([{"role": "user", **one} for one in large])
@@ -51,7 +51,7 @@ def test_calls_are_not_cut_short_by_the_bytes_of_one_request(memory):
     assert [one.id for one in memory.list(after=page.next)] == added[10:]
 
 
-def test_a_client_imports_no_service_and_a_folder_no_web_framework(tmp_path, monkeypatch):
+def test_the_client_imports_no_service_code_and_a_folder_imports_no_web_framework(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     program = """
 import sys

@@ -34,7 +34,7 @@ def test_a_turn_reads_the_prefix_that_the_previous_turn_has_marked(talk):
     assert prefixes[3][0] == prefixes[2][1] == ["Be brief.", "Tea?", "Yes.", "Cake?"]
 
 
-def test_marks_outlast_a_tool_loop_and_a_wrong_one_is_rejected(talk):
+def test_cache_marks_survive_a_tool_loop_and_an_invalid_mark_is_rejected(talk):
     talk.begin_turn("Tea?").finish("Yes.")
     turn = talk.begin_turn("Cake?", window=8_000)
     with pytest.raises(Invalid, match="cache_control"):

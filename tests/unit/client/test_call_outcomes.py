@@ -168,7 +168,7 @@ def test_a_published_item_closes_its_call(talk, ways, form):
 
 @pytest.mark.parametrize("way", ["finish", "http"])
 @pytest.mark.parametrize("form", REPLIES)
-def test_a_result_in_its_reply_closes_its_call(talk, http, tenant, way, form):
+def test_a_result_within_the_same_reply_closes_its_call(talk, http, tenant, way, form):
     parts, verb = REPLIES[form]
     turn = talk.begin_turn(QUESTION["content"])
     if way == "finish":
@@ -207,7 +207,7 @@ def test_each_result_of_one_message_goes_to_its_own_call(talk, words):
         assert list_lines(turn) == [f"refund({JSON}) returned: RF-19", f"refund({JSON}) failed: Paid before."]
 
 
-def test_results_that_an_earlier_release_stored_as_the_users_are_no_question(talk, monkeypatch):
+def test_results_that_an_earlier_release_stored_as_user_messages_are_not_questions(talk, monkeypatch):
     monkeypatch.setattr(use_cases, "convert_results", dict)
     question, _, result, answer = talk.add_many([QUESTION, *MESSAGES["anthropic"][0], ANSWER])
 

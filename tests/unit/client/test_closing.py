@@ -98,7 +98,7 @@ def test_an_interrupted_close_sends_all_events(folder, may_send, monkeypatch):
 
 
 @pytest.mark.parametrize("loop_goes_on", [True, False])
-def test_after_a_cancelled_close_a_tools_result_is_stored_or_reported(folder, caplog, loop_goes_on):
+def test_after_a_cancelled_close_a_tool_result_is_stored_or_its_loss_is_logged(folder, caplog, loop_goes_on):
     has_begun, may_end = asyncio.Event(), asyncio.Event()
     call = {"id": "c1", "type": "function", "function": {"name": "refund", "arguments": "{}"}}
     reply = {"choices": [{"finish_reason": "tool_calls", "message": {"role": "assistant", "tool_calls": [call]}}]}

@@ -36,7 +36,7 @@ def test_guarantee_7_the_metadata_of_an_erased_message_leaves_the_blocks(tmp_pat
     assert not find_files(tmp_path, SECRET.encode())
 
 
-def test_a_large_undo_is_reversed_and_made_again_between_searches():
+def test_a_large_undo_can_be_reversed_and_reapplied_between_searches():
     with Memory(":memory:", model="hashing") as memory:
         memory.conversation("bad", user="ann").add_many([{"role": "user", "text": f"invoice {n}"} for n in range(100)])
         memory.wait_indexed(user="ann")

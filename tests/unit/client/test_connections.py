@@ -25,7 +25,7 @@ def _kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(WebRequest, "protocol_version", "HTTP/1.1")
 
 
-def test_a_server_that_hangs_is_not_waited_for_on_each_kept_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_server_times_out_once_and_not_per_pooled_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_transport, "_TIMEOUT_SECONDS", 0.5)
     together, hangs, ends = threading.Barrier(5), threading.Event(), threading.Event()
     asked = []
@@ -75,7 +75,7 @@ def test_a_memory_that_is_closed_during_a_request_leaves_no_connection() -> None
         until(lambda: sockets[0].fileno() == -1)
 
 
-def test_a_function_gives_each_request_its_token() -> None:
+def test_a_token_function_is_called_for_each_request() -> None:
     """For tokens that expire; what it raises reaches the caller, and what is no token is not sent."""
     tokens = iter(["first", "second", "third", "", "no token"])
     seen = []
@@ -102,7 +102,7 @@ def test_a_function_gives_each_request_its_token() -> None:
     assert seen == ["Bearer first", "Bearer second", "Bearer third", None]
 
 
-def test_each_event_loop_keeps_its_connection_and_closes_it_at_its_end():
+def test_each_event_loop_reuses_one_connection_and_closes_it_on_shutdown():
     sockets = set()
 
     def answer(request):
@@ -149,7 +149,7 @@ def test_cancelling_a_call_ends_its_request():
         (b'{"type": "about:blank", "status": 404, "detail": "there is no memory", "reason": "not-found"}', NotFound),
     ],
 )
-def test_only_our_own_answer_means_not_found(body, error):
+def test_only_a_404_from_mnemolog_means_not_found(body, error):
     with (
         served(lambda request: request.reply(body, 404)) as url,
         Memory(url) as memory,
@@ -158,7 +158,7 @@ def test_only_our_own_answer_means_not_found(body, error):
         memory.get("one")
 
 
-def test_a_proxy_is_used_except_for_this_machine(monkeypatch):
+def test_a_proxy_is_used_except_for_localhost(monkeypatch):
     seen = []
 
     def answer(request):
@@ -176,7 +176,7 @@ def test_a_proxy_is_used_except_for_this_machine(monkeypatch):
     assert seen == [(f"http://memory.invalid{path}", "mnemolog"), (path, "mnemolog")]
 
 
-def test_no_proxy_takes_names_and_networks(monkeypatch):
+def test_the_no_proxy_variable_accepts_names_and_networks(monkeypatch):
     monkeypatch.setenv("https_proxy", "proxy.invalid:3128")
     monkeypatch.setenv("no_proxy", ".svc.invalid, 192.0.2.0/25")
     hosts = ("memory.svc.invalid", "192.0.2.1", "[::1]", "localhost", "192.0.2.200", "memory.invalid")
@@ -184,7 +184,7 @@ def test_no_proxy_takes_names_and_networks(monkeypatch):
     assert chosen == [None] * 4 + ["http://proxy.invalid:3128"] * 2
 
 
-def test_a_private_authority_is_trusted_only_when_it_is_named(tmp_path, monkeypatch):
+def test_a_private_certificate_authority_is_trusted_only_when_configured(tmp_path, monkeypatch):
     authority, tls = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(authority.server().both)
     with served(lambda request: request.reply(_NOTHING), tls) as url:
@@ -211,7 +211,7 @@ def test_a_client_that_is_dropped_unclosed_leaves_no_connection():
         until(lambda: [one.fileno() for one in sockets] == [-1] * 3)
 
 
-def test_a_redirect_is_named_and_not_followed():
+def test_a_redirect_is_reported_and_not_followed():
     with (
         served(lambda request: request.reply(b"", 308, location="/elsewhere")) as url,
         Memory(url) as memory,

@@ -94,7 +94,7 @@ def test_no_call_of_an_unfinished_reply_is_offered(talk, reply, ending):
         [{"type": "finish-step", "finishReason": "length"}, {"type": "finish", "finishReason": "stop"}],
     ],
 )
-def test_only_the_last_reason_in_the_envelope_of_the_first_choice_counts(reply):
+def test_only_the_last_finish_reason_of_the_first_choice_counts(reply):
     assert classify_ending(reply) is None
 
 
@@ -153,7 +153,7 @@ def test_each_reason_that_an_sdk_enumerates_is_classified(sdk, list_endings, reg
 
 
 @pytest.mark.parametrize("reason", ["MALFORMED_RESPONSE", "OTHER", "ESCALATION", "MISSING_THOUGHT_SIGNATURE"])
-def test_a_fragment_replaces_no_answer(talk, reason):
+def test_an_incomplete_reply_does_not_replace_an_answer(talk, reason):
     answer = talk.begin_turn("How do I get there?", idempotency_key="1").finish("Take the tram.")
     for reply in (
         {"candidates": [{"content": {"role": "model", "parts": [{"text": "Take"}]}, "finishReason": reason}]},
@@ -169,12 +169,12 @@ def test_a_fragment_replaces_no_answer(talk, reason):
     assert talk.begin_turn("How do I get there?", idempotency_key="1").answer == answer
 
 
-def test_a_reason_that_vercels_sdk_does_not_know_is_regular():
+def test_a_reason_unknown_to_vercels_sdk_counts_as_a_normal_ending():
     assert classify_ending({"content": "Take the tram.", "finishReason": "other", "rawFinishReason": "eos"}) is None
 
 
 @pytest.mark.parametrize(("count", "ending"), [(2, "failed"), (3, "failed"), (6, None)])
-def test_anthropics_stream_helper_hides_no_break(count, ending):
+def test_a_broken_stream_is_detected_through_anthropics_stream_helper(count, ending):
     anthropic, httpx2 = pytest.importorskip("anthropic"), pytest.importorskip("httpx2")
     usage = {"input_tokens": 1, "output_tokens": 1}
     pieces = [{"type": "input_json_delta", "partial_json": piece} for piece in ('{"days": 3', "65}")]
@@ -194,12 +194,12 @@ def test_anthropics_stream_helper_hides_no_break(count, ending):
     assert [prepare_reply(reply)["metadata"].get(UNFINISHED) for reply in replies] == [ending, ending]
 
 
-def test_words_that_were_cut_at_their_limit_are_the_answer(talk):
+def test_text_cut_off_at_the_token_limit_counts_as_the_answer(talk):
     answer = talk.begin_turn("Well?", idempotency_key="1").finish(say("The fee is", "length"))
     assert (answer.metadata, talk.begin_turn("Well?", idempotency_key="1").answer) == ({}, answer)
 
 
-def test_a_failed_reply_is_stored_but_settles_and_replaces_nothing(talk):
+def test_a_failed_reply_is_stored_but_neither_completes_the_turn_nor_replaces_an_answer(talk):
     for words in ("The fee", "The fee is 1"):
         turn = talk.begin_turn("Well?", idempotency_key="1")
         assert turn.answer is None
@@ -211,7 +211,7 @@ def test_a_failed_reply_is_stored_but_settles_and_replaces_nothing(talk):
     assert talk.begin_turn("Well?", idempotency_key="1").answer == answer
 
 
-def test_the_words_of_a_failed_reply_reach_no_model(memory, talk, tenant):
+def test_the_text_of_a_failed_reply_is_never_sent_to_a_model(memory, talk, tenant):
     turn = talk.begin_turn("What is the storage fee?")
     turn.finish(say("The storage fee is 9", "error"))
     turn.finish("The storage fee is 120.")
@@ -221,7 +221,7 @@ def test_the_words_of_a_failed_reply_reach_no_model(memory, talk, tenant):
     assert ("is 120" in recalled, "is 9" in recalled) == (True, False)
 
 
-def test_a_program_that_runs_a_cut_call_by_itself_can_go_on(talk):
+def test_a_program_that_runs_a_truncated_call_itself_can_continue(talk):
     turn = talk.begin_turn("Track both.", idempotency_key="1")
     turn.finish(call_tool("c1"))
     assert turn.finish(end(call_tool("c2", "Now the other."), "length")).calls == []

@@ -50,7 +50,9 @@ def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
 
 @pytest.mark.parametrize("reopen", [False, True], ids=["not yet written", "written"])
 @pytest.mark.parametrize("what", ["message", "conversation", "memory"])
-def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: str, *, reopen: bool) -> None:
+def test_guarantee_7_logged_queries_are_erased_with_the_data_that_they_may_quote(
+    folder: Path, what: str, *, reopen: bool
+) -> None:
     """The counts stay, and so do others' queries and later ones."""
     memory = open_with_people(folder)
     memory.context(QUESTION, user="ann")
@@ -71,7 +73,7 @@ def test_guarantee_7_queries_go_with_what_they_may_repeat(folder: Path, what: st
     assert read_searches(folder) == {"ann": (2, ["later"]), "bob": (1, ["tea"])}
 
 
-def test_guarantee_7_a_question_leaves_no_copy_with_the_other_agents_of_its_context(folder: Path) -> None:
+def test_guarantee_7_an_erased_question_leaves_no_copy_in_other_agents_usage_records(folder: Path) -> None:
     with open_with_people(folder) as memory:
         memory.add("Writes Python.", user="ann", agent="coder", pinned=True)
         talk = memory.conversation("monday", user="ann")
@@ -80,7 +82,7 @@ def test_guarantee_7_a_question_leaves_no_copy_with_the_other_agents_of_its_cont
     assert read_searches(folder) == {"ann": (2, [])}
 
 
-def test_a_held_person_keeps_the_queries_when_somebody_in_the_same_slot_deletes(folder: Path) -> None:
+def test_a_held_person_keeps_their_queries_when_a_user_in_the_same_slot_deletes_data(folder: Path) -> None:
     slot = slot_of("local", "assistant", "ann")
     neighbour = next(user for user in map(str, count()) if slot_of("local", "assistant", user) == slot)
     with open_with_people(folder) as memory:
@@ -95,7 +97,7 @@ def test_a_held_person_keeps_the_queries_when_somebody_in_the_same_slot_deletes(
     assert read_searches(folder) == {"ann": (1, []), neighbour: (2, ["contract", "signed"])}
 
 
-def test_a_receipt_admits_queries_that_are_left_and_an_upgrade_erases_them(
+def test_a_receipt_reports_leftover_queries_and_an_upgrade_erases_them(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with open_with_people(folder) as memory:
@@ -119,7 +121,7 @@ def test_a_receipt_admits_queries_that_are_left_and_an_upgrade_erases_them(
     assert not find_files(folder, b"lupus")
 
 
-def test_looking_at_what_an_answer_was_given_copies_no_question(folder: Path) -> None:
+def test_viewing_an_answers_sources_does_not_log_its_question(folder: Path) -> None:
     with Memory(folder) as memory:
         talk = memory.conversation("monday", user="ann")
         talk.add("user", QUESTION)
@@ -131,7 +133,7 @@ def test_looking_at_what_an_answer_was_given_copies_no_question(folder: Path) ->
     assert not any("queries" in record for record in records)
 
 
-def test_what_an_answer_was_given_is_limited_in_bytes_and_names_every_item(folder: Path) -> None:
+def test_an_answers_sources_are_limited_in_bytes_but_all_are_listed(folder: Path) -> None:
     with Memory(folder) as memory:
         talk = memory.conversation("monday", user="ann")
         given = [talk.add("tool", f"{nth:02}" + "x" * 999_998) for nth in range(10)] + [talk.add("tool", "short")]
@@ -146,7 +148,9 @@ def test_what_an_answer_was_given_is_limited_in_bytes_and_names_every_item(folde
     ]
 
 
-def test_forget_names_the_conversations_in_which_a_person_spoke(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_forget_lists_other_conversations_in_which_the_person_spoke(
+    folder: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """Also if nothing else is stored about the person; not their own, and not those that are gone."""
     with Memory(folder) as memory:
         memory.conversation("own", user="eve").add("user", "Hello.", name="Eve")

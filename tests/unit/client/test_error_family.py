@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 REFERENCE = Path(__file__).parents[3] / "docs/reference/python.md"
 
 
-def test_the_clients_class_catches_a_publishers_outage():
+def test_the_clients_unavailable_error_catches_a_publishers_outage():
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         with pytest.raises(client.Unavailable) as caught:

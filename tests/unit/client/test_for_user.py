@@ -70,7 +70,7 @@ def test_every_public_method_declares_how_a_view_treats_it():
 
 
 @pytest.mark.parametrize("user", [None, "", " \n", True, ["ann"]])
-def test_a_view_needs_a_name(memory, user):
+def test_a_view_needs_a_user_name(memory, user):
     for client in (memory, memory.for_user("ann")):
         with pytest.raises(Invalid, match="user"):
             client.for_user(user)
@@ -81,7 +81,7 @@ def test_a_view_has_no_publisher(memory):
         memory.for_user("ann").publisher()
 
 
-def test_a_view_ends_with_its_client(tmp_path):
+def test_a_view_is_closed_with_its_client(tmp_path):
     async def use_closed_view():
         async with AsyncMemory(tmp_path, model="hashing") as memory:
             view = memory.for_user(42)

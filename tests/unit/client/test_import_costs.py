@@ -98,7 +98,7 @@ def test_alternating_agents_need_one_command_each(commands):
     assert [step.fact.content for step in commands[1].parts] == [f"Note {number}." for number in range(1, 60, 3)]
 
 
-def test_another_agents_memory_is_stored_before_the_answer_that_was_given_it(commands):
+def test_another_agents_memory_is_stored_before_the_answer_that_used_it(commands):
     chat = {"agent": "assistant", "group": "chat"}
     question = make_record(1, role="USER", **chat)
     answer = make_record(3, role="ASSISTANT", given=[{"id": str(UUID(int=2)), "version": 1}], **chat)

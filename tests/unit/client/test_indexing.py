@@ -68,7 +68,7 @@ def test_wait_indexed_times_out_if_the_model_stays_unavailable(folder, monkeypat
     assert "the model is away" in caplog.text
 
 
-def test_the_error_of_wait_indexed_has_the_models_failure(folder, monkeypatch):
+def test_the_error_of_wait_indexed_includes_the_models_failure(folder, monkeypatch):
     async def refuse(*_):
         message = "the endpoint answers with the status 503"
         raise Unready(message)
@@ -81,7 +81,7 @@ def test_the_error_of_wait_indexed_has_the_models_failure(folder, monkeypatch):
             memory.wait_indexed(user="ann")
 
 
-def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
+def test_the_import_suggests_the_index_command(folder, tmp_path, capsys):
     notes = tmp_path / "notes.md"
     notes.write_text("".join(f"- Owns stamp number {n}\n" for n in range(70)))
     assert main(["import", str(notes), "--user", "bob", "--data", str(folder)]) == 0
@@ -100,7 +100,7 @@ def test_the_command_indexes_all_agents_unless_one_is_named(folder):
         assert count_vectors(folder) == vectors
 
 
-def test_with_an_endpoint_the_command_names_the_agents_that_it_leaves_out(tmp_path, monkeypatch, capsys):
+def test_with_an_endpoint_the_command_lists_the_agents_that_it_skips(tmp_path, monkeypatch, capsys):
     texts = []
 
     def embed(request):

@@ -75,7 +75,7 @@ def test_guarantee_5_a_read_after_an_outcome_shows_the_winner_of_a_conflict(memo
     assert [(entry.text, entry.created) for entry in memory.list(user=user)] == [("Oslo", created)]
 
 
-def test_guarantee_4_an_outcomes_time_guards_the_update_of_a_sessions_event(memory, user):
+def test_guarantee_4_an_outcomes_timestamp_works_as_a_precondition_for_updating_an_event(memory, user):
     publisher = memory.publisher()
 
     def get_fact(receipt):
@@ -91,7 +91,7 @@ def test_guarantee_4_an_outcomes_time_guards_the_update_of_a_sessions_event(memo
     assert (len(won.result.facts), lost.result.reason) == (1, Reason.STALE_EVENT)
 
 
-def test_an_outcomes_time_selects_the_past_in_a_search(memory, user):
+def test_an_outcomes_timestamp_works_as_the_as_of_time_of_a_search(memory, user):
     publisher = memory.publisher()
     (fact,) = publisher.outcome(publisher.publish(MemoryEvent(user=user, text="Lives in Oslo."))).result.facts
     memory.update(fact.subject, text="Lives in Bergen.")
@@ -122,7 +122,7 @@ def test_closing_the_client_flushes_the_events_of_all_threads_in_their_order(mem
             call()
 
 
-def test_a_forbidden_command_fails_alone_and_is_reported_by_the_client_at_the_latest(memory, user):
+def test_a_forbidden_command_fails_alone_and_is_reported_by_close_at_the_latest(memory, user):
     forbidden = memory.publisher().publish(FOR_OPERATORS)
     with memory.publisher() as other:
         other.publish(say(user, "Hello"))
@@ -135,7 +135,7 @@ def test_a_forbidden_command_fails_alone_and_is_reported_by_the_client_at_the_la
     assert raised.value.receipts == (forbidden,)
 
 
-def test_a_published_deletion_leaves_the_folders_files_when_its_client_closes(folder, user):
+def test_a_published_deletion_is_gone_from_the_files_once_its_client_closes(folder, user):
     with Memory(**folder) as memory:
         memory.publisher().delete_memory(memory_id=memory.add("The code is quokka.", user=user).id)
 
@@ -166,12 +166,12 @@ def test_an_async_client_publishes_in_order_and_flushes_on_closing(memory, place
 
 
 @pytest.mark.parametrize("kind", [Publisher, AsyncPublisher])
-def test_a_client_in_place_of_a_server_names_the_right_call(kind):
+def test_passing_a_client_as_the_server_suggests_the_right_call(kind):
     with pytest.raises(Invalid, match=r"use memory\.publisher\(\)"):
         kind(Mock(Memory))
 
 
-def test_a_reached_position_is_visible_as_a_receipt_or_as_text_also_to_a_view(memory, user):
+def test_wait_visible_accepts_a_receipt_or_a_position_and_works_on_a_view(memory, user):
     publisher = memory.publisher()
     receipt = publisher.publish(say(user, "Hello"))
     position = receipt.position(publisher.outcome(receipt))
@@ -219,7 +219,7 @@ def test_outcomes_takes_any_iterable_of_receipts_and_nothing_else(memory, user):
         publisher.outcomes(receipt)
 
 
-def test_async_outcomes_takes_an_iterator_and_names_a_call_that_was_not_awaited(folder, user):
+def test_async_outcomes_accepts_an_iterator_and_reports_a_call_that_was_not_awaited(folder, user):
     async def publish():
         async with AsyncMemory(**folder) as memory:
             publisher = memory.publisher()

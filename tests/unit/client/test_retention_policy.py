@@ -14,7 +14,7 @@ from tests.support.over_http import open_app
 pytestmark = pytest.mark.unit
 
 
-def test_none_keeps_for_ever_and_what_is_left_out_stays(tmp_path):
+def test_none_keeps_data_forever_and_omitted_limits_stay_unchanged(tmp_path):
     async def change():
         async with AsyncMemory(tmp_path, model="hashing") as memory:
             await memory.add("Likes tea.", user="ann")
@@ -33,7 +33,7 @@ def test_none_keeps_for_ever_and_what_is_left_out_stays(tmp_path):
         assert memory.retention() == policy
 
 
-def test_a_server_takes_the_same_requests_from_an_admin_only(tmp_path):
+def test_a_server_accepts_retention_requests_only_from_an_admin(tmp_path):
     def call(send, request):
         response = send(request.method, request.target, request.body)
         return request.result(HttpAnswer(response.status_code, response.content))
@@ -48,7 +48,7 @@ def test_a_server_takes_the_same_requests_from_an_admin_only(tmp_path):
             call(ann, set_policy(memory_days=None))
 
 
-def test_the_shell_shows_and_sets_it(tmp_path, capsys, monkeypatch):
+def test_the_command_line_shows_and_sets_the_policy(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setattr("os.umask", lambda _: 0)
     folder = ["--data", str(tmp_path / "memory")]

@@ -50,7 +50,7 @@ def ask(model):
 
 @pytest.mark.parametrize("mode", ["whole", "stream", "helper"])
 @pytest.mark.parametrize("api", ["chat", "responses", "anthropic"])
-def test_each_reply_is_resent_as_it_came_also_after_a_retry(memory, model, ask, tenant, api, mode):
+def test_each_reply_is_resent_unchanged_even_after_a_retry(memory, model, ask, tenant, api, mode):
     talk = memory.conversation("shop", user=tenant)
 
     def begin():

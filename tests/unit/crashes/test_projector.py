@@ -69,7 +69,7 @@ def test_guarantee_6_a_projector_applies_whole_commands_with_their_checkpoint(er
 
 
 @pytest.mark.parametrize("lost", ["views", "facts"])
-def test_guarantee_6_a_projector_notices_what_was_lost_during_an_outage(lost):
+def test_guarantee_6_a_projector_detects_views_or_facts_lost_during_an_outage(lost):
     """After losing its facts, the log grows beyond the checkpoint again, so its length alone shows nothing."""
     for crash in each_crash(MemoryLog, MemoryStore, error=Unavailable):
         history, store = make_history(), MemoryStore()

@@ -81,7 +81,7 @@ def inbox(kafka):
         yield Inbox(cluster, producer)
 
 
-def test_guarantee_2_a_router_that_is_killed_at_any_step_loses_and_doubles_nothing(inbox, tmp_path):
+def test_guarantee_2_a_router_that_is_killed_at_any_step_loses_and_duplicates_nothing(inbox, tmp_path):
     for crash in each_crash((AIOKafkaProducer, "send", "send_batch"), (AIOKafkaConsumer, "commit"), only=is_forwarding):
         inbox.publish()
         with crash:

@@ -88,7 +88,7 @@ def test_a_row_begins_with_the_short_cells_before_its_text(site, table, texts):
     assert (report.problems, report.notices, report.ignored_files) == ([], [], [])
 
 
-def test_long_cells_are_only_metadata_but_keep_their_rows_apart(site):
+def test_long_cells_become_metadata_but_still_distinguish_their_rows(site):
     (notice,) = site.share("faq.csv", f"State,Case,Text\nOhio,{'a' * 301},Yes.\nOhio,{'b' * 301},Yes.").notices
     assert "'Case'" in notice
     assert site.list_texts(where={"state": "Ohio"}) == ["State: Ohio: Yes."] * 2
@@ -109,14 +109,14 @@ def test_a_row_of_a_category_is_replaced_only_by_its_rewording(site):
 
 
 @pytest.mark.parametrize("column", ["Role", "Author"])
-def test_a_table_of_roles_is_a_chat(tmp_path, column):
+def test_a_table_with_a_role_column_is_imported_as_a_chat(tmp_path, column):
     (tmp_path / "chat.csv").write_text(f"{column},Content\nuser,Dogs?\nassistant,Yes.")
     report = import_items(None, read_exports([tmp_path]), user=SHARED)
     assert (report.messages, report.memories) == (2, 0)
 
 
 @pytest.mark.parametrize("table", ["Author,Memory,Text\nAnn,I run,x", "Author,State,Content\nAnn,active,I run"])
-def test_an_export_of_memories_with_an_author_is_still_a_users_own(tmp_path, table):
+def test_a_memory_export_with_an_author_column_is_still_imported_as_personal(tmp_path, table):
     (tmp_path / "mine.csv").write_text(table)
     assert [item.text for item in read_exports([tmp_path])] == ["I run"]
 
@@ -147,7 +147,7 @@ def test_an_earlier_table_shares_no_new_column_until_asked(site, name):
 
 
 @pytest.mark.parametrize("name", ["Pay", "Renamed"])
-def test_an_earlier_page_keeps_its_form_until_asked_and_its_edits_are_in_the_file(site, name):
+def test_a_page_from_an_earlier_release_keeps_its_form_until_the_new_form_is_requested(site, name):
     site.add_page_of_0_7("Pay", ["It is monthly.", "Fax us.", "Ask Bob."])
     site.memory.update(site.find("monthly").id, pinned=True)
     site.memory.retire(site.find("Fax").id)
@@ -168,7 +168,7 @@ def write_paragraphs(*words):
     return "\n\n".join(f"{word} " * 70 + f"{word}." for word in words)
 
 
-def test_a_pin_follows_each_paragraph_when_a_section_is_divided_anew(site):
+def test_a_pin_follows_its_paragraph_when_a_section_is_split_differently(site):
     site.share("Pets.md", write_paragraphs("dogs", "cats"))
     site.memory.update(site.find("dogs").id, pinned=True)
     site.share("Pets.md", write_paragraphs("fish", "dogs", "cats", "mice", "rats"))
@@ -219,7 +219,7 @@ def test_a_corrected_paragraph_does_not_return_with_a_changed_neighbour(site):
     assert site.list_texts() == ["Pets: Dogs pay 6.\n\nCats pay 4."]
 
 
-def test_a_retired_procedure_with_a_changed_step_is_shared_whole_and_named(site):
+def test_a_retired_procedure_with_a_changed_step_is_shared_again_with_a_notice(site):
     site.share("Card.md", "Step 1: Freeze it.\n\nStep 2: Phone us.")
     site.memory.retire(site.find("Freeze").id)
     (notice,) = site.share("Card.md", "Step 1: Freeze it.\n\nStep 2: Write to us.").notices

@@ -48,7 +48,7 @@ def read(page):
         ("# Lunch\n\nAt noon.\n```", ["Lunch: At noon."]),
     ],
 )
-def test_a_passage_is_what_a_reader_needs_whole(page, units):
+def test_a_page_is_split_into_self_contained_passages(page, units):
     assert [unit.text for unit in parse_page(page.split("\n"), by_paragraph=True).units] == units
 
 
@@ -98,7 +98,7 @@ def test_a_context_has_a_whole_list_and_a_row_with_its_columns_but_personal_note
     assert import_items(memory, read_exports([tmp_path]), user="ann").new_memories == 3
 
 
-def test_a_page_as_people_save_it_gives_the_same_units(memory, tmp_path):
+def test_a_page_gives_the_same_units_in_any_encoding_and_line_ending(memory, tmp_path):
     share(memory, tmp_path, shop=PAGE)
     for saved in (
         PAGE.replace("\n", "\r\n").encode("utf-8-sig"),
@@ -111,7 +111,7 @@ def test_a_page_as_people_save_it_gives_the_same_units(memory, tmp_path):
         assert (report.memories, report.new_memories, report.retired, report.notices) == (2, 0, 0, [])
 
 
-def test_a_pin_follows_its_rule_and_a_dry_run_says_the_same(memory, tmp_path):
+def test_a_pin_moves_with_its_edited_rule_as_the_dry_run_predicts(memory, tmp_path):
     share(memory, tmp_path, shop=REFUND.format(500), office=LUNCH)
     for words in ("500", "Lunch"):
         memory.update(find(memory, words).id, pinned=True)
@@ -157,7 +157,7 @@ def test_an_interrupted_import_loses_no_pin(memory, tmp_path, monkeypatch, call)
 
 
 @pytest.mark.parametrize("keeps_metadata", [True, False])
-def test_a_tagged_rule_is_retired_and_a_corrected_one_is_named(memory, tmp_path, keeps_metadata):
+def test_a_tagged_rule_is_retired_and_a_corrected_one_is_reported(memory, tmp_path, keeps_metadata):
     share(memory, tmp_path, shop=REFUND.format(500), office=LUNCH)
     rule = find(memory, "500")
     memory.update(rule.id, metadata={**(rule.metadata if keeps_metadata else {}), "team": "sales"})
@@ -172,7 +172,7 @@ def test_a_tagged_rule_is_retired_and_a_corrected_one_is_named(memory, tmp_path,
     assert list_texts(memory) == ["Lunch is at one.", REFUND.format(75)]
 
 
-def test_a_file_that_has_left_a_folder_is_retired_whichever_path_had_imported_it(memory, tmp_path):
+def test_a_file_removed_from_a_folder_is_retired_whichever_path_imported_it(memory, tmp_path):
     share(memory, tmp_path / "old", shop=REFUND.format(500))
     share(memory, tmp_path / ".drafts", draft="A hidden folder is imported only by its name.")
     share(memory, tmp_path, office=LUNCH)
@@ -194,7 +194,7 @@ def test_a_damaged_page_or_a_folder_without_notes_retires_nothing(memory, tmp_pa
     assert list_texts(memory) == [CONDITIONS, LUNCH]
 
 
-def test_the_notes_of_another_checkout_are_only_named(memory, tmp_path):
+def test_notes_from_another_checkout_are_reported_but_not_retired(memory, tmp_path):
     share(memory, tmp_path / "first", shop=REFUND.format(500), office=LUNCH, parking="Park in the yard.")
     report = share(memory, tmp_path / "second", shop=REFUND.format(75), office=LUNCH)
     assert (report.retired, "shop (1)" in report.notices[0], "parking (1)" in report.notices[0]) == (0, True, True)
@@ -248,7 +248,7 @@ def test_the_import_warns_of_a_pinned_list_that_a_context_leaves_out(memory, tmp
     assert memory.context("Thanks!", user="ann", budget=budget).pinned_omitted == 0
 
 
-def test_what_a_program_filters_out_of_a_page_is_not_shared(memory, tmp_path):
+def test_text_that_a_program_filters_out_of_a_page_is_not_shared(memory, tmp_path):
     (tmp_path / "office.md").write_text(f"{LUNCH}\n\nThe door code is 73914.")
     import_items(memory, (note for note in read_exports([tmp_path]) if "code" not in note.text), user=SHARED)
     assert list_texts(memory) == [LUNCH]
@@ -281,7 +281,7 @@ def test_the_command_says_once_that_sharing_is_off_before_it_writes(memory, tmp_
     assert SHARING_IS_OFF not in capsys.readouterr().err
 
 
-def test_the_notice_of_a_moved_pin_shows_a_change_late_in_its_rule(memory, tmp_path):
+def test_the_notice_of_a_moved_pin_shows_a_change_near_the_end_of_a_long_rule(memory, tmp_path):
     rule = f"{'Be kind to every customer. ' * 12}{REFUND}"
     share(memory, tmp_path, shop=rule.format(500))
     memory.update(find(memory, "500").id, pinned=True)

@@ -61,7 +61,7 @@ def list_texts(memory, user=SHARED, **conditions):
         '{% tabs %}\n{% tab title="Germany" %}\nRULE\n{% endtab %}\n{% endtabs %}',
     ],
 )
-def test_a_label_holds_until_its_container_closes(container, is_mdx):
+def test_a_label_applies_until_its_container_closes(container, is_mdx):
     page = f"# Leave\n\n{container.replace('RULE', RULE)}\n\nAsk first."
     assert read(page, is_mdx=is_mdx) == [f"Leave / Germany: {RULE}", "Leave: Ask first."]
 
@@ -80,7 +80,7 @@ def test_a_label_holds_until_its_container_closes(container, is_mdx):
         ("![a](a.png)\n\n[TOC]\n\n{: .wide}\n\n<Cards />\n\n{{< toc >}}\n\n:::\n\n![[a.png]]", []),
     ],
 )
-def test_containers_keep_a_rule_whole_and_markup_alone_is_no_unit(page, units):
+def test_containers_keep_a_rule_together_and_bare_markup_creates_no_unit(page, units):
     assert read(page, by_paragraph=True) == units
 
 
@@ -118,7 +118,7 @@ def test_prose_that_looks_like_markup_stays(text):
     assert read(text) == [text]
 
 
-def test_a_page_without_a_title_has_its_files_name(memory, tmp_path):
+def test_a_page_without_a_title_uses_its_file_name(memory, tmp_path):
     pages = {
         "Germany.md": "## Leave\n30.",
         "Canada/index.mdx": "15.",
@@ -135,7 +135,7 @@ def test_a_page_without_a_title_has_its_files_name(memory, tmp_path):
     ]
 
 
-def test_the_report_names_other_documents_drafts_and_an_open_comment(memory, tmp_path):
+def test_the_report_lists_unsupported_documents_drafts_and_an_unclosed_comment(memory, tmp_path):
     files = dict.fromkeys(["a.pdf", "more/b.PDF", "c.docx", "d.png"], "")
     bring(None, tmp_path / "pages", files | {"new.md": "---\ndraft: true\n---\nSoon.\n\n<!-- 35"})
     for path in (tmp_path / "pages", shutil.make_archive(tmp_path / "pages", "zip", tmp_path / "pages")):
@@ -146,7 +146,7 @@ def test_the_report_names_other_documents_drafts_and_an_open_comment(memory, tmp
 
 
 @pytest.mark.parametrize(("name", "text"), [("a.pdf", "%PDF-1.7"), ("a.html", '<script>\n{"a": 1}'), ("a.doc", "\0")])
-def test_a_document_that_is_named_alone_gets_advice(tmp_path, capsys, name, text):
+def test_an_unsupported_document_gets_advice_on_converting_it(tmp_path, capsys, name, text):
     (tmp_path / name).write_text(text)
     assert main(["import", str(tmp_path / name), "--user", "ann", "--data", str(tmp_path / "data")]) == 1
     (line,) = capsys.readouterr().err.splitlines()
@@ -196,7 +196,7 @@ def share_as_released(memory, path, paragraphs):
     return [memory.add(text, user=SHARED, key=f"notes/{hash_text(text)}", metadata=metadata) for text in texts]
 
 
-def test_pins_corrections_and_retirements_hold_for_the_new_forms_of_an_earlier_release(memory, tmp_path):
+def test_pins_corrections_and_retirements_survive_the_upgrade_of_a_pages_form(memory, tmp_path):
     paragraphs = [
         f"{RULE} <!-- If they press us hard, then we may well give 35. -->",
         ":::tip\nAsk Bob.\n:::",
@@ -254,7 +254,7 @@ def test_a_new_form_outdates_only_the_answers_that_repeat_a_comment(memory, tmp_
     assert (len(items), [item.text for item in items if item.outdated]) == (3, ["It is 35 days."])
 
 
-def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
+def test_a_context_shows_the_file_name_of_a_personal_note(memory, tmp_path):
     notes = {"Mia.md": "Allergic to peanuts", "MEMORY.md": "Likes peanuts", "Tom.mdx": "<Box>Sells peanuts</Box>"}
     bring(memory, tmp_path, notes, user="ann")
     assert list_texts(memory, "ann") == ["Allergic to peanuts", "Likes peanuts", "Sells peanuts"]
@@ -274,7 +274,7 @@ def test_a_context_names_the_file_of_a_personal_note(memory, tmp_path):
         f"[Pay](Home/Pay%20(UK)%20{'0a' * 16}.md)",
     ],
 )
-def test_a_hidden_element_or_a_link_to_a_subpage_is_no_unit(hidden):
+def test_a_hidden_element_or_a_link_to_a_subpage_creates_no_unit(hidden):
     assert read(f"Ten.\n\n{hidden}\n\nAsk.") == ["Ten.\n\nAsk."]
 
 
@@ -285,7 +285,7 @@ def test_an_element_that_only_seems_hidden_stays(tag):
     assert read(f"{tag}Ten.</p>") == ["Ten."]
 
 
-def test_pages_of_the_same_title_begin_with_their_folders(memory, tmp_path):
+def test_pages_with_the_same_title_are_prefixed_with_their_folders(memory, tmp_path):
     bring(memory, tmp_path, {"hr/Germany/leave.md": "# Leave\n30.\n## Forms\nFax us."})
     for entry in memory.list(user=SHARED):
         memory.retire(entry.id) if "Fax" in entry.text else memory.update(entry.id, pinned=True)
@@ -299,7 +299,7 @@ def test_pages_of_the_same_title_begin_with_their_folders(memory, tmp_path):
         assert (again.new_memories, again.retired) == (0, 0)
 
 
-def test_a_new_answer_replaces_its_row_and_takes_its_pin(memory, tmp_path):
+def test_a_new_answer_replaces_its_row_and_inherits_its_pin(memory, tmp_path):
     bring(memory, tmp_path, {"faq.csv": "question,answer\nDogs?,Yes."})
     memory.update(memory.list(user=SHARED)[0].id, pinned=True)
 
@@ -320,7 +320,7 @@ def test_a_new_answer_replaces_its_row_and_takes_its_pin(memory, tmp_path):
         ("a", "Dogs?,No.\nDogs?,Yes.", "several answers"),
     ],
 )
-def test_a_doubtful_row_stays_and_is_named(memory, tmp_path, folder, rows, notice):
+def test_a_row_that_may_be_obsolete_is_kept_and_reported(memory, tmp_path, folder, rows, notice):
     bring(memory, tmp_path / "a", {"faq.csv": "question,answer\nDogs?,Yes."})
     (said,) = bring(memory, tmp_path / folder, {"faq.csv": f"question,answer\n{rows}"}).notices
     assert notice in said
@@ -340,7 +340,7 @@ def test_a_doubtful_row_stays_and_is_named(memory, tmp_path, folder, rows, notic
     ],
 )
 @pytest.mark.parametrize("last_row", ["Bar?,No.,", '"Bar?","No.",'])
-def test_a_failed_row_keeps_only_its_own_answer(memory, tmp_path, damaged, last_row):
+def test_a_failed_row_preserves_only_its_own_earlier_answer(memory, tmp_path, damaged, last_row):
     header = "question,answer,expires"
     old_rows = ["Dogs?,Yes.,", "Pool?,Heated.,", "Pool?,Closed.,", "Cats?,Yes.,", "Bar?,Yes.,"]
     bring(memory, tmp_path, {"faq.csv": "\n".join([header, *old_rows])})
@@ -352,7 +352,7 @@ def test_a_failed_row_keeps_only_its_own_answer(memory, tmp_path, damaged, last_
     assert list_texts(memory) == ["Bar?: No.", "Cats?: No.", "Dogs?: No.", "Pool?: Closed.", "Pool?: Heated."]
 
 
-def test_another_files_problem_keeps_no_answer(memory, tmp_path):
+def test_a_problem_in_another_file_does_not_preserve_an_old_answer(memory, tmp_path):
     others = {"prices.csv": "item,price\ntea,3", "spa.csv": "question,answer\nDogs?,No,never", "cut.json": "[{"}
     for answer in ("Yes.", "No."):
         assert bring(memory, tmp_path, {"faq.csv": f"question,answer\nDogs?,{answer}", **others}).failed >= len(others)
@@ -384,7 +384,7 @@ def test_the_rest_of_a_damaged_cell_is_not_taken_for_a_row(memory, tmp_path, tab
     assert "all up to line 3 is left out" in report.problems[0]
 
 
-def test_the_report_names_a_message_that_is_taken_for_an_erased_one(memory, tmp_path):
+def test_the_report_lists_a_message_that_was_skipped_as_erased(memory, tmp_path):
     rows = [{"conversation_id": "a", "role": "user", "content": line} for line in ("Hello.", "And the printer?")]
     bring(memory, tmp_path, {"chat.json": json.dumps(rows[:1])}, user="ann")
     name = memory.conversations(user="ann")[0].name

@@ -59,7 +59,7 @@ def list_texts(memory, agent):
     return [item.text for items in (memory.list(user="local", agent=agent), *messages) for item in items]
 
 
-def test_all_that_claude_code_keeps_for_a_project_stays_in_it(memory, shop, kept):
+def test_all_of_claude_codes_files_for_a_project_are_imported_into_that_project(memory, shop, kept):
     write_transcript(kept, shop / "src", ("user", "Tidy the cart."))
     (kept / "monday" / "tool-results").mkdir(parents=True)
     (kept / "monday" / "tool-results" / "a.json").write_text('[{"type": "text", "text": "A fetched page."}]')
@@ -74,7 +74,7 @@ def test_all_that_claude_code_keeps_for_a_project_stays_in_it(memory, shop, kept
 
 
 @pytest.mark.parametrize("was_blocked", [False, True])
-def test_an_answer_that_the_hooks_have_missed_accepts_its_prompt(memory, shop, kept, was_blocked):
+def test_a_prompt_becomes_searchable_once_its_missed_answer_is_imported(memory, shop, kept, was_blocked):
     owner = {"user": "local", "agent": name_project(shop)}
     memory.conversation("monday", **owner).add("user", "Tidy the cart.", metadata={"mnemolog.pending": "a"})
     write_transcript(kept, shop, ("user", "Go on." if was_blocked else "Tidy the cart."), ("assistant", "Done."))
@@ -97,7 +97,7 @@ def test_notes_of_an_unknown_folder_are_kept_apart(memory, shop, kept):
     assert (len(list_texts(memory, report.projects[0])), list_texts(memory, "assistant")) == (1, [])
 
 
-def test_a_path_of_another_system_is_not_the_present_project(memory, shop, tmp_path, monkeypatch):
+def test_a_path_from_another_operating_system_is_not_taken_for_the_current_project(memory, shop, tmp_path, monkeypatch):
     monkeypatch.chdir(shop)
     records = [
         {"type": "session_meta", "payload": {"id": "s", "cwd": r"C:\Users\ann\bank"}},
@@ -118,7 +118,7 @@ def test_a_project_that_is_switched_off_is_imported_only_into_a_named_agent(memo
     assert list_texts(memory, "archive") == ["Force-push with DB_PASS=[masked] here.", "Tidy the cart."]
 
 
-def test_an_import_in_two_steps_equals_one(memory, shop, kept):
+def test_an_import_in_two_steps_gives_the_same_result_as_one(memory, shop, kept):
     turns = [("user", "Tidy the cart."), ("assistant", "Let me look."), ("assistant", "It is tidy.")]
     for count in (1, 3):
         write_transcript(kept, shop, *turns[:count])
@@ -126,7 +126,7 @@ def test_an_import_in_two_steps_equals_one(memory, shop, kept):
     assert list_texts(memory, name_project(shop)) == [text for _, text in turns]
 
 
-def test_what_an_earlier_release_has_put_into_the_general_memory_is_not_doubled(memory, shop, kept):
+def test_messages_that_an_earlier_release_stored_in_the_general_memory_are_not_duplicated(memory, shop, kept):
     texts = {
         f"Why does DB_PASS={SECRET} fail?": f"Why does DB_PASS={SECRET} fail?",
         "The Set-Cookie: theme=dark header lacks SameSite.": "The Set-Cookie: theme=[masked]",

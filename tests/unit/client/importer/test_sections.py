@@ -42,12 +42,12 @@ def write_procedure(style, text):
 
 
 @pytest.mark.parametrize("style", NUMBERED_BY_THE_SITE)
-def test_steps_in_components_get_the_numbers_that_their_site_shows(style):
+def test_steps_in_components_are_numbered_as_on_their_site(style):
     assert read(write_procedure(style, "Now.")) == ["Lost card: 1. Freeze: Now.\n2. Phone: Now.\n3. Order: Now."]
 
 
 @pytest.mark.parametrize("style", STYLES)
-def test_a_procedure_is_one_unit_in_its_order(style):
+def test_a_procedure_is_one_unit_with_its_steps_in_order(style):
     # Steps that are recognized may together exceed the 800 characters of other paragraphs.
     (unit,) = read(write_procedure(style, "Do it now. " * (10 if style in UNKNOWN else 30)))
     assert unit.startswith("Lost card: ")
@@ -83,7 +83,7 @@ def test_each_part_of_a_long_procedure_says_that_it_is_incomplete(style):
         ("<Step>\n| A |\n|---|\n| b |\n</Step>\n<Step>\n### Done\n</Step>", ["1. A: b\n2. Done"]),
     ],
 )
-def test_neighbours_are_joined_but_not_alternatives(page, units):
+def test_adjacent_paragraphs_are_joined_but_alternatives_are_not(page, units):
     assert read(page) == units
 
 
@@ -128,7 +128,7 @@ def test_the_entries_of_a_long_faq_are_complete():
         ("{% codeblock %}", "{% endcodeblock %}"),
     ],
 )
-def test_code_in_a_shortcode_is_code(opening, closing):
+def test_code_in_a_shortcode_is_treated_as_a_code_block(opening, closing):
     code = "# Only on staging\nmake <!-- backup -->\n\n## again"
     page = f"# Backups\n## Run\n{opening}\n{code}\n{closing}\n## Retention\n30 days."
     assert read(page) == [f"Backups / Run: ```\n{code}\n```", "Backups / Retention: 30 days."]

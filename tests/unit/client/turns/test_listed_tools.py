@@ -26,7 +26,7 @@ class Address(pydantic.BaseModel):
     floor: int = 0
 
 
-def test_only_a_list_is_described_and_converted(clients, tenant):
+def test_only_tools_in_a_list_are_described_and_have_their_arguments_converted(clients, tenant):
     def ship(user, boxes: "int", turn: "NotImported", idempotency_key, *, json: bool = True):  # noqa: F821
         """Send boxes."""
         return [user, boxes, json]
@@ -77,7 +77,7 @@ def test_a_decorated_function_gets_its_types_and_defaults(desk):
     }
 
 
-def test_a_validation_error_within_a_tool_does_not_read_as_not_run(desk):
+def test_a_validation_error_inside_a_tool_is_not_reported_as_not_run(desk):
     def refund(order: int):
         Address(city=order)
 
@@ -122,7 +122,7 @@ def test_only_a_listed_function_leaves_the_event_loops_thread(clients, tenant, i
 
 
 @pytest.mark.parametrize(("is_listed", "results"), [(True, ["Booked."]), (False, [])])
-def test_only_a_listed_tool_outlasts_a_cancellation_and_the_closing_of_its_client(tmp_path, is_listed, results):
+def test_only_a_listed_tool_survives_cancellation_and_the_closing_of_its_client(tmp_path, is_listed, results):
     has_begun, may_end = asyncio.Event(), asyncio.Event()
 
     async def book(order):
@@ -145,7 +145,7 @@ def test_only_a_listed_tool_outlasts_a_cancellation_and_the_closing_of_its_clien
         assert Desk(memory, None, "ann").list_results() == results
 
 
-def test_a_named_partial_runs_and_only_values_of_json_pass_in_or_out(desk):
+def test_a_named_partial_runs_and_only_json_values_pass_in_or_out(desk):
     class Cabin(Enum):
         FRONT = "business"
 
@@ -163,7 +163,7 @@ def test_a_named_partial_runs_and_only_values_of_json_pass_in_or_out(desk):
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
-def test_only_a_listed_tool_gets_one_key_for_each_spelling_of_a_call(desk, is_listed):
+def test_only_a_listed_tool_gets_the_same_key_for_equivalent_arguments(desk, is_listed):
     def ship(order: int, to: Address, idempotency_key, note: str = ""):
         desk.pay(idempotency_key)
 
@@ -180,7 +180,7 @@ def test_only_a_listed_tool_gets_one_key_for_each_spelling_of_a_call(desk, is_li
     assert desk.paid == [make_key(answer.question, "ship", text) for text in keyed]
 
 
-def test_another_spelling_does_not_repeat_a_doubtful_call(desk):
+def test_equivalent_arguments_do_not_repeat_a_call_that_may_have_run(desk):
     def pay(order: int, note: str = ""):
         desk.pay(order)
         raise Crash
@@ -208,7 +208,7 @@ def test_an_approval_keeps_its_key_when_its_tool_moves_from_a_dict_to_a_list(des
     assert desk.paid == [7]
 
 
-def test_a_validators_own_error_reads_as_not_run(desk, caplog):
+def test_a_validators_own_error_is_reported_as_not_run(desk, caplog):
     def refund(order: Annotated[int, pydantic.AfterValidator(lambda order: {}[order])]): ...
 
     desk.run([call("refund"), "Sorry."], [refund])
@@ -216,7 +216,7 @@ def test_a_validators_own_error_reads_as_not_run(desk, caplog):
     assert "KeyError: 7" in caplog.text
 
 
-def test_a_definition_has_no_inherited_description_and_no_default_that_is_rejected(clients, tenant):
+def test_a_definition_omits_inherited_descriptions_and_invalid_defaults(clients, tenant):
     def search(schema: str = None): ...  # noqa: RUF013 -- the hint under test
 
     desk = Desk(clients[0], None, tenant)

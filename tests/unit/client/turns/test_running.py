@@ -15,7 +15,7 @@ from tests.support.turns import list_live_texts
 pytestmark = pytest.mark.unit
 
 
-def test_a_call_is_stored_before_it_runs_and_a_finished_turn_asks_nobody(desk):
+def test_a_call_is_stored_before_it_runs_and_a_finished_turn_calls_no_model(desk):
     def refund(order, *, turn):
         assert desk.talk.messages()[-1].calls == turn.calls
         return desk.pay(order)
@@ -33,7 +33,7 @@ def test_the_search_tool_needs_no_function(desk):
     assert ([source.id for source in answer.given], desk.list_results()) == ([fact.id], [NOT_STORED])
 
 
-def test_a_doubtful_call_runs_again_under_the_same_key(desk):
+def test_a_call_that_may_have_run_is_retried_with_the_same_key(desk):
     keys = []
 
     def refund(order, amount, idempotency_key):
@@ -49,7 +49,7 @@ def test_a_doubtful_call_runs_again_under_the_same_key(desk):
     assert keys == [hashlib.sha256(action.encode()).hexdigest()[:32]] * 2
 
 
-def test_a_tool_without_a_key_never_repeats_a_doubtful_call(desk):
+def test_a_tool_without_an_idempotency_key_is_not_rerun_if_it_may_have_run(desk):
     def refund(order, **_others):
         desk.pay(order)
         raise Crash
@@ -65,7 +65,7 @@ def test_a_tool_without_a_key_never_repeats_a_doubtful_call(desk):
     assert [result.partition(":")[0] for result in desk.list_results()] == ["outcome unknown"] * 3
 
 
-def test_a_call_that_is_no_longer_offered_stays_doubtful(desk):
+def test_a_call_that_is_no_longer_offered_keeps_its_unknown_outcome(desk):
     desk.talk.begin_turn("Refund order 7.", idempotency_key="1").finish(call("refund"))
     desk.talk.begin_turn("Hello?").finish("Yes?")
     desk.run([call("refund", prefix="b"), "Please check your account."], {"refund": desk.pay})
@@ -73,7 +73,7 @@ def test_a_call_that_is_no_longer_offered_stays_doubtful(desk):
 
 
 @pytest.mark.parametrize(("way", "paid"), [("retry", []), ("regenerate", [7])])
-def test_the_model_of_a_late_retry_cannot_repeat_a_call_that_was_called_off(desk, way, paid):
+def test_a_late_retry_cannot_repeat_a_cancelled_call(desk, way, paid):
     def refund(order, idempotency_key):
         return desk.pay(order)
 
@@ -89,7 +89,7 @@ def test_the_model_of_a_late_retry_cannot_repeat_a_call_that_was_called_off(desk
 
 
 @pytest.mark.parametrize("prefix", ["a", "b"], ids=["same ids", "other ids"])
-def test_of_two_attempts_at_once_one_runs_a_tool_without_a_key(desk, prefix):
+def test_only_one_of_two_concurrent_attempts_runs_a_tool_without_a_key(desk, prefix):
     first, second, tools = desk.begin(), desk.begin(), {"refund": desk.pay}
     with pytest.raises(NoAnswer, match="most_replies"):
         desk.run([call("refund")], tools, first, most_replies=1)
@@ -100,7 +100,7 @@ def test_of_two_attempts_at_once_one_runs_a_tool_without_a_key(desk, prefix):
     assert (desk.run(["Done."], tools, first).text, desk.paid) == ("Done.", [7])
 
 
-def test_an_attempt_that_gave_way_or_is_in_the_prompt_stops_nobody(desk):
+def test_an_attempt_that_yielded_or_is_already_in_the_prompt_blocks_no_other(desk):
     first, second, tools = desk.begin(), desk.begin(), {"track": lambda **_order: "Lost.", "refund": desk.pay}
     for turn, reply in [(first, call("track")), (second, call("track", "refund", prefix="b"))]:
         with pytest.raises(NoAnswer):
@@ -111,7 +111,7 @@ def test_an_attempt_that_gave_way_or_is_in_the_prompt_stops_nobody(desk):
     assert (desk.paid, desk.list_results()[-1]) == ([7], "Lost.")
 
 
-def test_what_a_generator_raises_counts_as_its_tools(desk):
+def test_an_exception_from_a_generator_counts_as_a_failure_of_its_tool(desk):
     def list_rows(error, order, idempotency_key):
         yield order
         if error:
@@ -132,7 +132,7 @@ def test_an_asynchronous_generator_is_run(clients, tenant):
     assert desk.list_results() == ["[7]"]
 
 
-def test_a_blank_line_separates_the_words_of_two_replies(desk):
+def test_a_blank_line_separates_the_text_of_two_replies(desk):
     spoken = call("track", prefix="b")
     spoken["choices"][0]["message"]["content"] = "One moment."
     desk.run([call("track"), spoken, call("track", prefix="c"), iter(["<think>Hm.</think>", "It is", " lost."])])
@@ -153,7 +153,7 @@ def test_an_exception_is_logged_and_the_model_learns_only_its_type(desk, caplog)
     assert "hunter2" not in str([desk.prompts, desk.talk.messages()])
 
 
-def test_the_model_sets_nothing_that_is_the_programs(desk):
+def test_the_model_cannot_set_arguments_that_the_program_has_bound(desk):
     bound = partial(lambda order, user, **_others: desk.pay((order, user)), user="ann")
     tools = {"bound": bound, "decorated": wraps(bound)(lambda **named: bound(**named))}  # noqa: PLW0108 -- a decorator
     unfit = ["{}", "[7]", *(json.dumps({"order": 7, name: "bob"}) for name in ("user", "turn", "idempotency_key"))]
@@ -186,7 +186,7 @@ def test_a_call_waits_for_its_approval_while_the_others_run(desk, way):
     assert (desk.list_results(), desk.paid) == (["Lost.", "Paid."], [7])
 
 
-def test_a_tool_that_waits_needs_the_key(desk):
+def test_a_tool_that_waits_needs_an_idempotency_key_parameter(desk):
     def refund(order):
         raise Waiting
 
@@ -216,7 +216,7 @@ BROKEN_RESPONSE = [
         (call("unknown"), "limit"),
     ],
 )
-def test_a_reply_that_is_no_answer_runs_nothing_and_leaves_the_turn_open(desk, reply, reason):
+def test_an_unusable_reply_runs_no_tool_and_leaves_the_turn_open(desk, reply, reason):
     with pytest.raises(NoAnswer, match="the turn has no answer") as raised:
         desk.run([reply], {"refund": desk.pay}, most_replies=1)
     assert pickle.loads(pickle.dumps(raised.value)).reason == reason  # noqa: S301 -- as a task queue passes it on
@@ -224,7 +224,7 @@ def test_a_reply_that_is_no_answer_runs_nothing_and_leaves_the_turn_open(desk, r
     assert desk.paid == []
 
 
-def test_a_withdrawn_answer_is_not_delivered_also_by_a_retry(desk):
+def test_a_withdrawn_answer_is_not_delivered_even_by_a_retry(desk):
     rule = desk.own.add("Damaged orders are refunded with 410 euros.", pinned=True)
     turn = desk.begin()
     desk.own.undo(memory=rule.id).apply()
@@ -285,6 +285,6 @@ def test_only_an_asynchronous_turn_awaits_its_functions(clients, tenant):
 @pytest.mark.parametrize(
     "mistake", [{"tools": [print]}, {"tools": {"refund": {}}}, {"most_replies": 0}, {"should_stop": True}]
 )
-def test_a_wrong_argument_is_named_before_the_model_is_asked(desk, mistake):
+def test_an_invalid_argument_is_reported_before_the_model_is_called(desk, mistake):
     with pytest.raises(Invalid, match=f"^{next(iter(mistake))}: "):
         desk.run([], **mistake)

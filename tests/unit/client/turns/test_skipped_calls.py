@@ -24,7 +24,7 @@ def pay_orders(*orders):
 
 
 @pytest.mark.parametrize("replaces", [False, True])
-def test_a_stop_skips_the_further_calls_for_good(desk, replaces):
+def test_a_stop_skips_the_remaining_calls_permanently(desk, replaces):
     turn = desk.bind(desk.talk.regenerate(desk.run(["Shall I?"]).id)) if replaces else desk.begin()
     with pytest.raises(NoAnswer, match="stopped") if replaces else nullcontext():
         desk.run([pay_orders(7, 8, 9)], [desk.pay], turn, should_stop=lambda: desk.paid)
@@ -46,7 +46,7 @@ def test_an_edit_skips_the_calls_that_have_not_begun(desk, edited_during, skippe
     assert (desk.paid, read_next_prompt(desk).count(SKIPPED)) == ([], skipped_count)
 
 
-def test_a_skipped_call_may_have_run_if_another_program_has_got_it(desk):
+def test_a_skipped_call_may_have_run_if_another_program_has_received_it(desk):
     def track(order):
         assert desk.begin().calls  # A retry with a loop of its own may now pay, and crash.
         return desk.pay(order)
@@ -95,7 +95,7 @@ def test_after_a_cancellation_one_of_two_retries_runs_the_call_without_a_key(can
 
 
 @pytest.mark.parametrize("is_same_turn", [True, False])
-def test_a_skipped_call_is_doubtful_once_a_retry_has_begun_it(cancelled, is_same_turn):
+def test_a_skipped_call_has_an_unknown_outcome_once_a_retry_has_started_it(cancelled, is_same_turn):
     def pay(order):
         cancelled.pay(order)
         raise Crash
@@ -108,7 +108,7 @@ def test_a_skipped_call_is_doubtful_once_a_retry_has_begun_it(cancelled, is_same
 
 
 @pytest.mark.parametrize("between", ["a loop of the program's own", "the user's next question"])
-def test_a_skipped_call_is_not_run_if_something_has_come_between(cancelled, between):
+def test_a_skipped_call_is_not_run_after_another_loop_or_question_intervenes(cancelled, between):
     if between == "the user's next question":
         assert SKIPPED in read_next_prompt(cancelled)
     else:

@@ -51,7 +51,7 @@ def test_a_mutable_default_is_neither_copied_nor_shown(default):
     assert describe(echo)["properties"]["value"]["description"] == "the store"
 
 
-def test_a_default_may_hold_what_cannot_be_copied():
+def test_a_default_may_contain_objects_that_cannot_be_copied():
     with closing(sqlite3.connect(":memory:")) as database:
 
         def query(pool=[database], limit: int = Field(3)):  # noqa: B006 -- the default under test
@@ -98,7 +98,7 @@ def test_the_items_of_a_tuple_are_the_types_of_its_members():
         'Annotated[str, "the city"]',
     ],
 )
-def test_a_text_in_annotated_is_the_description(hint):
+def test_a_string_in_annotated_becomes_the_description(hint):
     assert describe(make_echo(hint))["properties"]["value"]["description"] == "the city"
 
 
@@ -116,7 +116,7 @@ class Stay(BaseModel):
 @pytest.mark.parametrize(
     "hint", [list[City], Annotated[set[City], "stops"] | None, dict[str, tuple[City, ...]], Trip, list[Stay]]
 )
-def test_a_text_in_annotated_describes_items_and_fields(hint):
+def test_a_string_in_annotated_describes_items_and_fields(hint):
     assert json.dumps(describe(make_echo(hint))).count('"description": "the city"') == 1
 
 
@@ -155,7 +155,7 @@ def test_a_number_must_be_finite_at_any_depth(hint, value):
         run(make_echo(hint), value=value)
 
 
-def test_a_text_a_default_and_a_field_that_allows_it_need_not_be_finite():
+def test_the_finite_check_skips_strings_defaults_and_fields_that_allow_infinity():
     payment, fee = run(make_echo(tuple[Payment, Fee]), value=[{"payee": "Nan", "score": "inf"}, {"amount": 1}])
     assert (payment.payee, payment.score, payment.limit, fee.limit) == ("Nan", math.inf, math.inf, math.inf)
 
