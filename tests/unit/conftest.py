@@ -1,4 +1,4 @@
-"""Fixtures of unit tests: a data folder, commands run in this process, and nothing of a developer's settings."""
+"""Fixtures for unit tests: a data folder, in-process commands, and isolation from a developer's settings."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _no_settings() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def _usual_umask() -> Iterator[None]:
-    """Take the umask back that `main` sets."""
+    """Restore the umask, which `main` changes."""
     before = os.umask(0o022)
     yield
     os.umask(before)
@@ -32,18 +32,18 @@ def _usual_umask() -> Iterator[None]:
 
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
-    """Return a data folder, which is not there yet."""
+    """Return the path of a data folder that does not exist yet."""
     return tmp_path / "data"
 
 
 @pytest.fixture
 def run(data: Path, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Return what runs a command on the folder; wherever it ends, it never shows a traceback."""
+    """Return a function that runs a command on the folder, and asserts that it prints no traceback."""
 
     def ran(*arguments: str, where: Path = data) -> Said:
         try:
             code = main([*arguments, "--data", str(where)])
-        except SystemExit as exit_:  # argparse's own way out
+        except SystemExit as exit_:  # raised by argparse
             code = int(exit_.code or 0)
         said = Said(code, *capsys.readouterr())
         assert "Traceback" not in said.out + said.err

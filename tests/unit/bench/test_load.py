@@ -57,5 +57,5 @@ def test_the_plot_is_valid_svg_with_a_line_for_each_process() -> None:
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="memory is read from /proc")
 def test_memory_is_measured_for_descendant_processes_only() -> None:
     assert resident(os.getppid())
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:  # noqa: S607 -- it has no children, as this one may
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:  # noqa: S607 -- this process may have children
         assert not resident(child.pid)

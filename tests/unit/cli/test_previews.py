@@ -1,4 +1,4 @@
-"""Each preview says what then happens, with and without legal holds, whichever way one asks."""
+"""Each preview matches the real result, with or without legal holds, through every entry point."""
 
 import json
 
@@ -13,7 +13,7 @@ ERASURES = "/v1/admin/erasures"
 
 
 def store_people(send, *, hold):
-    """Store Ann's data and less of Bob's, who has a session with her in his space; return the ids of Ann's things."""
+    """Store data for Ann and Bob, including a joint session in Bob's space. Return the ids of Ann's items."""
     for user, count in (("ann", 3), ("bob", 1)):
         for number in range(count):
             memory = expect(send("POST", "/memories", {"user": user, "text": f"Note {number}."}))
@@ -72,7 +72,7 @@ def test_every_retention_preview_matches_what_the_sweep_deletes(run, data, hold)
 
 def test_an_erasure_preview_matches_what_is_erased(run, data, hold):
     kinds = ("memory", "message", "session", "space", "owner", "tenant")
-    with open_app(data) as app:  # Each kind has a tenant of its name.
+    with open_app(data) as app:  # Each kind has its own tenant, named after it.
         ids = {kind: store_people(app.connect(kind), hold=hold).get(kind) for kind in kinds}
     dry_runs = {}
     for kind in kinds:

@@ -25,19 +25,17 @@ def memory(content: str = "one", **fields: Any) -> dict[str, Any]:
 
 
 def lines(path: Path, *documents: dict[str, Any] | str) -> Path:
-    """Write a file of lines."""
     path.write_text("".join((d if isinstance(d, str) else json.dumps(d)) + "\n" for d in documents), "utf-8")
     return path
 
 
 def published(run: Run, file: Path | str, *options: str) -> tuple[dict[str, int], Said]:
-    """Publish a file for the tenant acme; return the report and what was said."""
+    """Publish a file for the tenant acme, and return the report and the output."""
     said = run("publish", str(file), "--tenant", "acme", "--json", *options)
     return json.loads(said.out), said
 
 
 def test_publishing_a_file_reports_the_outcome_of_each_line(run: Run, tmp_path: Path) -> None:
-    """Accepted, rejected and not valid; the complaints name their lines, the exit code says that there are some."""
     forget = {"type": "memory.delete-memory.v1", "target": {"memory": GONE}, "parts": []}
     file = lines(tmp_path / "in.jsonl", memory(), memory(), "", forget, memory(""), "{", '{"a": NaN}', memory("two"))
     report, said = published(run, file)
@@ -51,7 +49,7 @@ def test_publishing_a_file_reports_the_outcome_of_each_line(run: Run, tmp_path: 
 
 
 def test_guarantee_3_publishing_a_file_again_stores_only_its_new_lines(run: Run, tmp_path: Path) -> None:
-    """Also longer than before: what was there is repeated, what is new accepted. Another name is another run."""
+    """A different `--name` starts a separate run."""
     file = lines(tmp_path / "in.jsonl", memory(), memory(key="mine"))
     assert published(run, file)[0]["accepted"] == 2
     lines(file, memory(), memory(key="mine"), memory("new"))
@@ -62,7 +60,6 @@ def test_guarantee_3_publishing_a_file_again_stores_only_its_new_lines(run: Run,
 
 
 def test_guarantee_3_known_lines_are_deduplicated_in_any_order(run: Run, tmp_path: Path) -> None:
-    """A line added on top, another form of the same file: what was there is repeated, also what was there twice."""
     file = lines(tmp_path / "in.jsonl", memory("one"), memory("two"), memory("two"))
     assert published(run, file)[0]["accepted"] == 3
     lines(file, memory("zero"), memory("one"), memory("two"), memory("two"))
@@ -74,7 +71,6 @@ def test_guarantee_3_known_lines_are_deduplicated_in_any_order(run: Run, tmp_pat
 
 
 def test_a_file_in_a_legacy_code_page_is_read_with_the_encoding_option(run: Run, tmp_path: Path) -> None:
-    """Without that each line that needs it is refused with the cause, and the end says how many are there."""
     file = tmp_path / "in.jsonl"
     file.write_bytes("\n".join(json.dumps(memory(t), ensure_ascii=False) for t in ("tea", "café")).encode("cp1252"))
     said = run("publish", str(file), "--tenant", "acme")
@@ -90,7 +86,7 @@ def test_a_file_in_a_legacy_code_page_is_read_with_the_encoding_option(run: Run,
     "raw", ['{"id": "x", "secret": "TOP-SECRET", "tenant": "Müller"}'.encode("latin-1"), b'"TOP-SECRET"']
 )
 def test_no_error_shows_the_content_of_a_secrets_file(raw: bytes, run: Run, tmp_path: Path) -> None:
-    """Whatever is wrong with it: the message goes to logs and tickets."""
+    """Error messages end up in logs and tickets."""
     file = tmp_path / "client.json"
     file.write_bytes(raw)
     for options in (["--to", "http://127.0.0.1:1", "--credentials", str(file)], ["--signing", str(file)]):
@@ -117,7 +113,6 @@ def test_reusing_a_key_with_different_content_is_rejected(run: Run, tmp_path: Pa
 
 
 def test_publishing_resumes_from_a_given_line(run: Run, tmp_path: Path) -> None:
-    """Lines before it are not looked at; keys are the same as those of the whole run."""
     file = lines(tmp_path / "in.jsonl", "nonsense", memory("two"), memory("three"))
     report, _ = published(run, file, "--from", "3")
     assert report == {"lines": 1, "accepted": 1, "repeated": 0, "rejected": 0, "invalid": 0, "following": 4}
@@ -167,7 +162,6 @@ def test_an_unreachable_server_fails_at_once(run: Run, tmp_path: Path) -> None:
 
 
 def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:
-    """One line each: where the command stood, its id, what became of it; JSON for programs."""
     forget = {"type": "memory.delete-memory.v1", "target": {"memory": GONE}, "parts": []}
     published(run, lines(tmp_path / "in.jsonl", memory(), forget, memory()))
     shown = run("outcomes", "tail").out.splitlines()
@@ -179,7 +173,7 @@ def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:
 
 
 def test_a_turn_can_be_published_as_data_or_as_full_events(run: Run, tmp_path: Path) -> None:
-    """A line's key is an event's id, and an event of another tenant is not stored under this one."""
+    """A line's key is used as the event's id. An event for another tenant is not stored."""
     chat = {"user": "ann", "conversation": "shop"}
     question = {"type": "conversations.add.v1", "data": chat | {"messages": [{"role": "user", "text": "Where?"}]}}
     reply = chat | {"question": "q1", "messages": [{"role": "assistant", "text": "In Oslo."}]}

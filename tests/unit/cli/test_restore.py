@@ -29,7 +29,7 @@ def in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def restore(run: Run, backup: str = "backup.tar", target: str = "restored") -> Said:
-    """Write the list of the folder, restore the backup with it, and verify the result."""
+    """Write the folder's erasure list, restore the backup with it, and verify the result."""
     assert run("erasures", "list", "list").code == 0
     restored = run("restore", backup, "--erasures", "list", where=Path(target))
     assert restored.code == 0, restored
@@ -60,7 +60,7 @@ def test_guarantee_7_a_person_erased_after_a_hold_is_not_restored_from_a_backup_
 
 
 def test_guarantee_7_a_later_hold_is_restored_and_released_by_later_lists(run: Run, data: Path) -> None:
-    """What was deleted before the hold goes. The list has neither the name nor the reason."""
+    """Data deleted before the hold is still erased. The list contains neither the user's name nor the reason."""
     with Memory(data) as memory:
         memory.add("Cynthia signed.", user="cynthia")
         draft = memory.add("A draft.", user="cynthia")
@@ -85,7 +85,7 @@ def test_guarantee_7_a_later_hold_is_restored_and_released_by_later_lists(run: R
 
 
 def test_a_restore_reapplies_undos_retirements_and_withdrawals(run: Run, data: Path) -> None:
-    """The undo keeps its id, so it can still be taken back; a list never overrules a later decision."""
+    """The undo keeps its id, so it can still be reversed. A list never overrides a later decision."""
     with Memory(data) as memory:
         memory.add("The bank is Alpha.", user="ann", key="bank")
         old, paused = memory.add("Lives in Berlin.", user="ann"), memory.add("Plays chess.", user="ann")
@@ -190,7 +190,7 @@ def test_a_fact_that_was_retired_after_its_repeats_stays_retired(run: Run, data:
 def test_longer_retention_and_grace_periods_carry_over_to_the_restored_folder(
     run: Run, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Or its first sweep would erase what the lost folder kept."""
+    """Otherwise its first sweep would erase data that the original folder kept."""
     with monkeypatch.context() as named:
         named.setenv("MNEMOLOG_GRACE_DAYS", "60")
         named.setenv("MNEMOLOG_COMMAND_DAYS", "3")
@@ -215,7 +215,7 @@ def test_longer_retention_and_grace_periods_carry_over_to_the_restored_folder(
 def test_guarantee_7_an_erased_write_that_was_pending_during_the_backup_is_not_restored(run: Run, data: Path) -> None:
     Memory(data).close()
     bring(data, sample_commands.add_memory("Ann has asthma."))
-    shutil.copytree(data, "twin")  # a backup may decide what waits in its source, after it has copied it
+    shutil.copytree(data, "twin")  # a backup may decide pending commands in its source after copying it
     assert run("backup", "backup.tar", where=Path("twin")).code == 0
     assert run("people", "erase", "ann", "--tenant", "acme").code == 0
     restore(run)
@@ -225,7 +225,7 @@ def test_guarantee_7_an_erased_write_that_was_pending_during_the_backup_is_not_r
 def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with_advice_that_works(
     run: Run, data: Path
 ) -> None:
-    """A copy from before the erasure stands for a repaired folder that has lost its record."""
+    """A copy from before the erasure simulates a repaired folder that has lost the erasure's record."""
     with Memory(data) as memory:
         memory.add("Ann likes tea.", user="ann")
         erased, later = (memory.add(f"Bob has {illness}.", user="bob") for illness in ("asthma", "gout"))
@@ -247,7 +247,7 @@ def test_guarantee_7_a_list_that_lacks_an_erasure_of_its_own_log_is_refused_with
 
 
 def test_guarantee_7_another_logs_erasure_list_is_neither_applied_nor_overwritten(run: Run, data: Path) -> None:
-    """Not even when the backup holds no erasure, and the other log is the empty one that took a lost folder's place."""
+    """This holds even if the backup has no erasures and the other log is a new, empty one."""
     with Memory(data) as memory:
         memory.add("Ann has asthma.", user="ann")
     assert run("backup", "backup.tar").code == 0
@@ -269,7 +269,7 @@ def test_guarantee_7_another_logs_erasure_list_is_neither_applied_nor_overwritte
 
 
 def test_guarantee_7_the_erasure_list_of_a_restored_log_still_works_for_later_backups(run: Run, data: Path) -> None:
-    """Monday's backup is restored, and goes on writing the list. Tuesday's backup has data that it never knew."""
+    """The folder restored from Monday's backup continues the list, but never had the data in Tuesday's backup."""
     with Memory(data) as memory:
         memory.add("Bob likes tea.", user="bob")
     assert run("backup", "monday.tar").code == 0
@@ -284,7 +284,7 @@ def test_guarantee_7_the_erasure_list_of_a_restored_log_still_works_for_later_ba
 
 
 def test_guarantee_7_the_erasure_list_of_a_repaired_folder_works_for_an_earlier_backup(run: Run, data: Path) -> None:
-    """The repair makes the lost fact anew from the views, so it has another link than in the backup."""
+    """The repair recreates the lost fact from the views, so its link differs from the one in the backup."""
     with Memory(data) as memory:
         memory.add("Bob likes tea.", user="bob")
         entry = memory.add("Ann has asthma.", user="ann")
@@ -303,7 +303,7 @@ def test_guarantee_7_the_erasure_list_of_a_repaired_folder_works_for_an_earlier_
 
 
 def test_holds_and_retirements_made_after_a_repair_apply_to_an_earlier_backup(run: Run, data: Path) -> None:
-    """The first fact of each slot is made anew. The older list knows an undo that the repaired log has lost."""
+    """The first fact of each slot is recreated. The older list contains an undo that the repaired log has lost."""
     with Memory(data) as memory:
         entry = memory.add("Ann has asthma.", user="ann")
         memory.add("The bank is Alpha.", user="bob", key="bank")
@@ -326,7 +326,10 @@ def test_holds_and_retirements_made_after_a_repair_apply_to_an_earlier_backup(ru
 
 
 def test_a_restored_folder_relearns_the_same_facts_as_the_original(run: Run, data: Path) -> None:
-    """What has gone with an answer is learned again. What was deleted by itself, or has outlived a message, is not."""
+    """A fact erased along with an answer is learned again.
+
+    A fact that was deleted directly, or outlived its message, is not.
+    """
     with models.serving() as model:
 
         def open_memory(folder: str | Path) -> Memory:
@@ -356,7 +359,7 @@ def test_a_restored_folder_relearns_the_same_facts_as_the_original(run: Run, dat
                 memory.conversation("chat", user=user).delete_message(answers[user].id)
             memory.undo(conversation="trick", user="undoes").apply()
         bring(data, Erase(target=ThingTarget(kind="message", id=answers["expires"].id, alone=True)))
-        open_memory(data).close()  # decides that erasure, which is what retention sends
+        open_memory(data).close()  # decides the erasure, as retention would send it
         restore(run)
         assert (relearned := learn_again("restored")) == learn_again(data)
     assert {user: (read, "Noted: I have an allergy." in texts) for user, (read, texts) in relearned.items()} == {
@@ -370,7 +373,7 @@ def test_a_restored_folder_relearns_the_same_facts_as_the_original(run: Run, dat
 def test_writing_an_erasure_list_overwrites_no_other_kind_of_file(
     run: Run, data: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A slip of the shell's completion must not cost a backup, or the database. A list that was cut short may go."""
+    """A mistake in tab completion must not destroy a backup or the database. A truncated list may be overwritten."""
     with Memory(data) as memory:
         memory.delete(memory.add("A draft.", user="ann").id)
     assert run("backup", "backup.tar").err == ""
@@ -388,7 +391,7 @@ def test_writing_an_erasure_list_overwrites_no_other_kind_of_file(
 
 
 def test_a_backup_with_an_altered_fact_is_written_but_reports_failure(run: Run, data: Path) -> None:
-    """Otherwise the nightly job would replace all good backups before anybody noticed."""
+    """Otherwise a nightly job would replace every good backup before anyone noticed."""
     with Memory(data) as memory:
         memory.add("Ann owes 100.", user="ann")
         memory.add("Ann likes tea.", user="ann")

@@ -1,4 +1,4 @@
-"""`mnemolog retention` and `mnemolog erase` on a data folder on which no server runs."""
+"""`mnemolog retention` and `mnemolog erase` on a data folder without a server."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def kinds(data: Path) -> list[str]:
 
 
 def bytes_in(data: Path) -> bytes:
-    """Return all that lies in the files of a folder."""
+    """Return the contents of all files in a folder."""
     return b"".join(raw for _, raw in read_files(data))
 
 
@@ -48,7 +48,6 @@ def filled(data: Path, run: Run) -> Path:
 
 
 def test_a_sweep_deletes_and_a_dry_run_only_counts(filled: Path, run: Run) -> None:
-    """By tenant and category; a second one finds nothing."""
     before = kinds(filled)
     counted = made(run("retention", "sweep", "--dry-run", "--json"))
     assert [(row["category"], row["count"]) for row in counted["records"]] == [("memories", 2)]
@@ -60,7 +59,6 @@ def test_a_sweep_deletes_and_a_dry_run_only_counts(filled: Path, run: Run) -> No
 
 
 def test_a_sweep_as_of_a_future_time_requires_a_dry_run(filled: Path, run: Run) -> None:
-    """And a time that is none is refused with what it should be."""
     assert made(run("retention", "sweep", "--as-of", "2999-01-01T00:00:00Z", "--dry-run", "--json"))["records"]
     said = run("retention", "sweep", "--as-of", "2999-01-01T00:00:00Z")
     assert said.code == 1
@@ -70,7 +68,6 @@ def test_a_sweep_as_of_a_future_time_requires_a_dry_run(filled: Path, run: Run) 
 
 
 def test_guarantee_7_an_owner_is_erased_from_every_file(filled: Path, run: Run) -> None:
-    """When the command ends, no byte of it is left in the folder; the other owner's is."""
     assert made(run("erase", "owner", "bot", "ann", "--tenant", "acme", "--dry-run", "--json"))["would_go"] == {
         "memories": 1,
         "messages": 1,
@@ -84,7 +81,6 @@ def test_guarantee_7_an_owner_is_erased_from_every_file(filled: Path, run: Run) 
 
 
 def test_guarantee_7_a_tenant_is_erased_from_every_file(filled: Path, run: Run) -> None:
-    """Owner by owner and space by space; of its streams with content only what erasure keeps is left."""
     counts = made(run("erase", "tenant", "acme", "--json"))["erased"]
     assert counts == {"owners": 2, "spaces": 1, "usage records": 0, "hidden before": 0}
     assert SECRET.encode() not in bytes_in(filled)
@@ -95,7 +91,6 @@ def test_guarantee_7_a_tenant_is_erased_from_every_file(filled: Path, run: Run) 
 
 
 def test_erasing_a_tenant_without_data_fails(filled: Path, run: Run) -> None:
-    """A mistyped name, or one whose data has gone already, is told as an owner's is: nothing was erased."""
     assert run("erase", "tenant", "acm") == (1, "", "mnemolog: this tenant has no data; check --tenant\n")
     assert run("erase", "tenant", "acme").code == 0
     assert run("erase", "tenant", "acme").code == 1
@@ -105,7 +100,7 @@ def test_erasing_a_tenant_without_data_fails(filled: Path, run: Run) -> None:
 def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_process(
     kind: str, data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody sees it any more, so it is found neither by its owner nor by its space; it goes all the same."""
+    """Hidden data cannot be found through its owner or its space, but must still be erased."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     bring(data, sample_commands.add_memory(SECRET))
     cut_short(data)
@@ -118,7 +113,7 @@ def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_proc
         erased = run("erase", "tenant", "acme", "--json")
         assert erased.code == 0, erased.err
         assert json.loads(erased.out)["erased"]["hidden before"] == 1
-    else:  # any other command goes on with it, too
+    else:  # any other command also resumes the erasure
         assert "1 memory, the oldest hidden since" in run("retention", "status").out
     assert SECRET.encode() not in bytes_in(data)
     assert run("retention", "status").out.startswith("no hidden data")
@@ -127,7 +122,7 @@ def test_guarantee_7_erasing_a_tenant_includes_data_left_hidden_by_a_killed_proc
 def test_guarantee_7_erasing_a_tenant_includes_soft_deleted_data(
     filled: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A space and a session in it, each hidden by itself: neither waits for its grace."""
+    """The space and its session were deleted separately. Neither waits for its grace period."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     streams = [decode_fact(record).stream for record in facts(filled) if record.value is not None]
     session, space = (next(s for s in streams if f"/{kind}/" in s).rpartition("/")[2] for kind in ("session", "space"))
@@ -145,7 +140,6 @@ def test_guarantee_7_erasing_a_tenant_includes_soft_deleted_data(
 
 
 def test_a_session_or_a_space_is_erased_by_its_id(filled: Path, run: Run) -> None:
-    """A session, a space; what is not there is refused with exit code 1."""
     streams = [decode_fact(record).stream for record in facts(filled) if record.value is not None]
     session, space = (next(s for s in streams if f"/{kind}/" in s).rpartition("/")[2] for kind in ("session", "space"))
     said = json.loads(run("erase", "session", session, "--tenant", "acme", "--dry-run", "--json").out)

@@ -1,4 +1,4 @@
-"""On a folder, `retention sweep` also runs timers, and its dry run says what it will do."""
+"""On a folder, `retention sweep` also runs timers, and its dry run predicts the result."""
 
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace

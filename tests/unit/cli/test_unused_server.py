@@ -1,4 +1,4 @@
-"""A command that uses a folder although MNEMOLOG_URL names a server says so."""
+"""A command warns if it uses a folder while MNEMOLOG_URL is set."""
 
 import pytest
 

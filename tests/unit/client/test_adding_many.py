@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_each_request_is_limited_in_count_and_size() -> None:
-    """Long texts make shorter lists, and a text longer than the limit goes alone: the server accepts 4 MiB."""
+    """A text over the limit is sent alone, because the server accepts up to 4 MiB."""
     sizes = [10] * 250 + [400_000] * 5 + [2_000_000, 10]
     asked = list(requests.add_many([{"text": "x" * size} for size in sizes], "ann", "assistant"))
     lists = [request.body["memories"] for request in asked if request.body]
@@ -27,13 +27,11 @@ def test_each_request_is_limited_in_count_and_size() -> None:
 
 
 def test_a_misspelt_field_is_refused_before_anything_is_sent() -> None:
-    """Even if it is in the last of many."""
     with pytest.raises(Invalid, match="txt"):
         list(requests.add_many([{"text": "x"}] * 150 + [{"txt": "y"}], "ann", "assistant"))
 
 
 def test_guarantee_3_a_retried_request_adds_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It gives the same answer, refusals included."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path / "data") as memory:
         memory.add("likes tea", user="ann", key="drink")

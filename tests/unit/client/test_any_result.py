@@ -1,4 +1,4 @@
-"""Every result of a tool is stored, on every way in. A result that was rejected would make its tool run again."""
+"""Every tool result is stored, through every entry point. Rejecting a result would make the tool run again."""
 
 import base64
 import json

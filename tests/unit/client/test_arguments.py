@@ -1,4 +1,4 @@
-"""What the client adds to the use cases: Python's values as arguments, and calls that take several requests."""
+"""The client converts Python values in arguments, and splits large calls into several requests."""
 
 import subprocess
 import sys

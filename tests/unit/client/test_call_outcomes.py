@@ -1,4 +1,4 @@
-"""A call that has run or was denied is never offered, and its model is told the outcome: each form, on each way in."""
+"""A call that has run or was denied is never offered again, and the model sees its outcome, in every message format."""
 
 import httpx
 import pytest
@@ -141,7 +141,7 @@ def list_lines(turn):
 
 
 def check_outcome(talk, verb):
-    """Assert that a regeneration offers nothing, and that its prompt and the next have the call once."""
+    """Assert that regenerating offers no calls, and that this prompt and the next each contain the call once."""
     again = talk.regenerate(talk.messages()[0].id)
     assert again.calls == []
     again.finish("As I said.")

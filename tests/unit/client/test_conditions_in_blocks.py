@@ -1,4 +1,4 @@
-"""What a search keeps of metadata and undos follows an erasure and a reversal, in a real folder."""
+"""The metadata and undos that a search caches are updated by erasures and reversals, in a real folder."""
 
 import sqlite3
 from contextlib import closing

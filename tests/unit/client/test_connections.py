@@ -1,4 +1,4 @@
-"""The connections to a server: how long a request may take on them, and that none is left."""
+"""Timeouts and cleanup of the client's connections to a server."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_memory_that_is_closed_during_a_request_leaves_no_connection() -> None
 
 
 def test_a_token_function_is_called_for_each_request() -> None:
-    """For tokens that expire; what it raises reaches the caller, and what is no token is not sent."""
+    """This supports expiring tokens. Its errors reach the caller, and an invalid token is not sent."""
     tokens = iter(["first", "second", "third", "", "no token"])
     seen = []
 

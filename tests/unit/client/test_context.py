@@ -1,4 +1,4 @@
-"""What enters a context, as a user of the client and of the shell sees it."""
+"""What a context contains, as seen through the client and the command line."""
 
 import asyncio
 from datetime import UTC, date, datetime, timedelta

@@ -1,4 +1,4 @@
-"""The one decoder of the clients' results copes with older and newer servers."""
+"""The clients' result decoder works with older and newer servers."""
 
 from __future__ import annotations
 
@@ -16,13 +16,12 @@ OLDEST_MESSAGE = {"id": "1", "role": "user", "text": "", "metadata": {}, "create
 
 
 def test_fields_that_an_older_server_omits_get_their_defaults() -> None:
-    """A field without a default is None, if it may be."""
+    """An optional field without a default becomes None."""
     assert decode(Message, OLDEST_MESSAGE) == Message("1", "user", "", {}, datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC), 0)
     assert decode(Version, {"version": 1, "text": "a", "changes": []}) == Version(1, "a", None, None, [])
 
 
 def test_fields_and_values_added_by_a_newer_server_are_accepted() -> None:
-    """New fields at any depth are ignored, and a new value of a known field is kept."""
     given = [{"id": "2", "version": 3, "weight": 0.5}]
     message = decode(Message, OLDEST_MESSAGE | {"role": "critic", "mood": {"calm": True}, "given": given})
     assert (message.role, message.given) == ("critic", [Given("2", 3)])
@@ -32,6 +31,5 @@ def test_fields_and_values_added_by_a_newer_server_are_accepted() -> None:
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'"ok"', b"{}", b'{"id": "1", "created": 5}'])
 def test_a_response_from_another_kind_of_server_suggests_checking_the_address(body: bytes) -> None:
-    """Whatever JSON a wrong address returns, the error is one of ours."""
     with pytest.raises(Unavailable, match="check its address"):
         requests.get_message("1").result(requests.HttpAnswer(200, body))

@@ -1,4 +1,4 @@
-"""A question for an earlier answer gets it whole, and equal texts on several days are several events."""
+"""Asking for an earlier answer returns it in full, and identical texts from different days count as separate events."""
 
 import html
 import re

@@ -1,4 +1,4 @@
-"""Why a reply has ended decides whether its calls may run, and whether it settles its turn."""
+"""A reply's finish reason decides whether its calls may run, and whether it completes its turn."""
 
 import json
 from typing import get_args

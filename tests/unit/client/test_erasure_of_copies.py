@@ -1,4 +1,4 @@
-"""An erasure follows a text into the usage log, and names what it cannot know to be the person's."""
+"""An erasure also removes copies of a text from the usage log, and reports data that may belong to the person."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def open_with_people(folder: Path) -> Memory:
-    """Give Ann and Bob something to find: a program's read that finds nothing is recorded without name and query."""
+    """Store a memory each for Ann and Bob, because a read that finds nothing is logged without its user and query."""
     memory = Memory(folder)
     for user in ("ann", "bob"):
         memory.add("Speaks English.", user=user, pinned=True)
@@ -37,7 +37,7 @@ def open_with_people(folder: Path) -> Memory:
 
 
 def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
-    """Return by user the number of recorded searches and their texts, straight from the file."""
+    """Return each user's number of recorded searches and their texts, read directly from the file."""
     searches: dict[str, tuple[int, list[str]]] = {}
     with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
         for user, value in database.execute("SELECT invoker, value FROM usage ORDER BY first"):
@@ -53,7 +53,7 @@ def read_searches(folder: Path) -> dict[str, tuple[int, list[str]]]:
 def test_guarantee_7_logged_queries_are_erased_with_the_data_that_they_may_quote(
     folder: Path, what: str, *, reopen: bool
 ) -> None:
-    """The counts stay, and so do others' queries and later ones."""
+    """Counts, other users' queries and later queries are kept."""
     memory = open_with_people(folder)
     memory.context(QUESTION, user="ann")
     memory.search("tea", user="bob", threshold=0)
@@ -151,7 +151,7 @@ def test_an_answers_sources_are_limited_in_bytes_but_all_are_listed(folder: Path
 def test_forget_lists_other_conversations_in_which_the_person_spoke(
     folder: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Also if nothing else is stored about the person; not their own, and not those that are gone."""
+    """This works even if they have no other data. Their own conversations and deleted ones are not listed."""
     with Memory(folder) as memory:
         memory.conversation("own", user="eve").add("user", "Hello.", name="Eve")
         family = memory.conversation("family", user="dan")

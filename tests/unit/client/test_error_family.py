@@ -1,4 +1,4 @@
-"""The errors that the reference says to import catch those of a publisher, too."""
+"""The errors documented in the reference also catch a publisher's errors."""
 
 import re
 import socket

@@ -1,4 +1,4 @@
-"""A memory in a folder: both clients, in this process, without a socket."""
+"""Both clients on a folder, in this process and without a socket."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    """Return a folder, and let the model be one that loads at once."""
+    """Return a folder, and select a model that loads instantly."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MNEMOLOG_MODEL", "hashing")
         yield tmp_path_factory.mktemp("memory") / "data"
@@ -22,7 +22,6 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
 
 @pytest.fixture(scope="module", params=["sync", "async"])
 def memory(request: pytest.FixtureRequest, folder: Any) -> Iterator[Any]:
-    """Return a memory in the folder."""
     found = opened(request.param, folder)
     yield found
     found.close()

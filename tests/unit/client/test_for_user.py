@@ -1,4 +1,4 @@
-"""A person's view, and a conversation, reach nothing of other people.
+"""A user's view, or a conversation, cannot reach other users' data.
 
 `tests/sdk/test_for_user.py` repeats this on servers. A new public method of the client needs a row in a table.
 """

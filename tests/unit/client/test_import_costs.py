@@ -1,4 +1,4 @@
-"""The rows that an import reads grow with its export, and not with the square of it."""
+"""The number of rows that an import reads grows linearly with the export."""
 
 import asyncio
 from uuid import UUID

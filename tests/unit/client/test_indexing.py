@@ -1,4 +1,4 @@
-"""A long history gets indexed, also by short programs, and its stored blocks are erased with it."""
+"""A long history gets indexed even by short-lived programs, and its stored blocks are erased with it."""
 
 import asyncio
 import json

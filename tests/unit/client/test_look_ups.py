@@ -1,4 +1,4 @@
-"""A model's look-up obeys its turn's filters, and an undo or an erasure reaches whatever it has found."""
+"""A model's lookup obeys its turn's filters, and undos and erasures apply to whatever it found."""
 
 import asyncio
 import json
@@ -46,7 +46,7 @@ def make_reply(arguments, call_id="c1", name="context"):
 
 
 def look_up(turn, arguments=None):
-    """Let the model call the tool, and return the result that its next request has."""
+    """Make the model call the tool, and return the result as it appears in the next request."""
     turn.finish(make_reply({"query": "gate code"} if arguments is None else arguments, f"c{len(turn.messages)}"))
     (call,) = turn.calls
     turn.add_result(call, turn.look_up(call))

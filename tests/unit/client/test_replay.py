@@ -1,4 +1,4 @@
-"""`Memory.replay`. The laws' stories compare it with ordinary reads wherever features meet."""
+"""`Memory.replay`. The tests of the laws also compare it with ordinary reads, in combination with other features."""
 
 import asyncio
 import itertools

@@ -1,4 +1,4 @@
-"""The lists that a client returns can be the result of a route, or the field of a model."""
+"""The lists that a client returns can be used as a route's response or a model's field."""
 
 import pytest
 from fastapi import FastAPI

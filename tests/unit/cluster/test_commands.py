@@ -1,4 +1,4 @@
-"""Waiting until reads show a position: one look serves all, nobody looks for nobody, and trouble is waited out."""
+"""Waiting for a position: waiters share one poll, polling stops without waiters, and outages are retried."""
 
 from __future__ import annotations
 
@@ -20,29 +20,28 @@ _TIMEOUT = 10.0
 
 
 class Watched(MemoryStore):
-    """A store that tells of the looks at its checkpoint, and may have trouble with them."""
+    """A store that reports each read of its checkpoint, and can be made to fail."""
 
     def __init__(self) -> None:
-        """Begin empty and well."""
         super().__init__()
         self.looks: asyncio.Queue[None] = asyncio.Queue()
         self.trouble: list[Exception] = []
 
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
-        """Tell of it, and raise the next trouble."""
+        """Report the read, and raise the next queued error."""
         self.looks.put_nowait(None)
         if self.trouble:
             raise self.trouble.pop(0)
         return await super().read_checkpoint(partition)
 
     async def come(self, offset: int) -> None:
-        """Show everything below a command offset."""
+        """Advance the checkpoint to a command offset."""
         at = await self.checkpoint(0)
         await self.apply(0, at.offset if at else 0, (), Checkpoint(offset, Position(0, offset)))
 
 
 def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None]]) -> Watched:
-    """Play a story with a store and whoever waits for it; return the store."""
+    """Run a scenario with a store and its poller, and return the store."""
 
     async def play() -> Watched:
         store = Watched()
@@ -56,7 +55,6 @@ def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None
 
 
 def test_guarantee_5_each_waiter_returns_once_its_position_is_visible() -> None:
-    """Not before; and each at his own position."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
         first, second = (asyncio.create_task(visible.wait(0, Position(0, at))) for at in (1, 2))
@@ -73,7 +71,6 @@ def test_guarantee_5_each_waiter_returns_once_its_position_is_visible() -> None:
 
 
 def test_polling_stops_when_the_last_waiter_leaves() -> None:
-    """A look ends with the last who waits, also one who has given up."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
         await store.come(1)
@@ -89,7 +86,6 @@ def test_polling_stops_when_the_last_waiter_leaves() -> None:
 
 
 def test_guarantee_5_an_unavailable_store_is_retried() -> None:
-    """Whoever waits knows how long he will."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
         store.trouble = [Unavailable("away"), Unavailable("still away")]
@@ -100,7 +96,6 @@ def test_guarantee_5_an_unavailable_store_is_retried() -> None:
 
 
 def test_a_corrupt_store_raises_in_the_current_waiters_only() -> None:
-    """It is not waited out; and who comes later is looked for anew."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
         store.trouble = [Corrupt("two checkpoints")]

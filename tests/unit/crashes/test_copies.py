@@ -59,7 +59,7 @@ def may_have_copies(folder):
 
 
 def check_flushed(flushes, result):
-    """Expect a power failure to leave a result as it is, with all its contents and names."""
+    """Assert that a result's contents and file names would survive a power failure."""
     paths = list(result.iterdir()) if result.is_dir() else [result]
     assert [path.name for path in paths if flushes.read(path) != path.read_bytes()] == []
     assert result.name in flushes.folders.get(result.parent.stat().st_ino, ())
@@ -152,7 +152,7 @@ def test_guarantee_7_a_backup_of_a_killed_server_is_restored_without_what_it_was
 
 
 def test_guarantee_9_a_restored_folder_is_on_disk(restore, target):
-    """Otherwise a power failure could take the folder away, with the writes that were acknowledged in it."""
+    """Otherwise a power failure could lose the folder, along with writes that it has acknowledged."""
     with record_flushes(target) as flushes:
         restore(target / "restored")
     check_flushed(flushes, target / "restored")

@@ -166,7 +166,7 @@ def test_guarantee_6_views_of_a_lost_log_are_replaced_in_redis_after_a_kill_at_a
 
 @pytest.mark.parametrize("recovery", ["another rebuild", "the worker's cleanup"])
 def test_guarantee_6_a_rebuild_that_is_killed_at_any_step_harms_no_reader_and_leaves_no_copy(recovery):
-    """A forgotten version would keep its rows for ever, because no erasure reaches it."""
+    """A leftover version would keep its rows forever, because no erasure reaches it."""
     history = make_history(partitions=2)
     assert len(history.store.all_rows) == 2
 

@@ -25,7 +25,7 @@ class Site:
         self.owner = {"user": SHARED, "agent": folder.name}
 
     def share(self, name=None, text=None, **options):
-        """Import the folder, and check that a dry run foretells it and that a second import changes nothing."""
+        """Import the folder, and check that a dry run predicts the result and that a second import changes nothing."""
         if name:
             (self.folder / name).write_text(text)
         preview = self._import(write=False, **options)

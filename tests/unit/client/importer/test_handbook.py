@@ -1,4 +1,4 @@
-"""A shared handbook is stored in units that make sense alone, and follows its files."""
+"""A shared handbook is stored in self-contained units, which are updated when its files change."""
 
 import json
 import shutil

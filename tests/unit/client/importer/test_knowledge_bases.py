@@ -1,4 +1,4 @@
-"""A knowledge base arrives as its readers see it, or the import says what is missing."""
+"""A knowledge base is imported as its readers see it, and anything left out is reported."""
 
 import gzip
 import json

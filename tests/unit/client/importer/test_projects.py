@@ -1,4 +1,4 @@
-"""The transcripts and notes of coding agents go to their projects, masked."""
+"""Coding agents' transcripts and notes are imported into their projects, with secrets masked."""
 
 import json
 import re

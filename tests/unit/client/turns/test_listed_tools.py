@@ -1,4 +1,4 @@
-"""Functions in a list are described, checked, moved off the loop and shielded. Those in a dict are not."""
+"""Tools passed in a list are described, validated, run off the event loop and shielded. Tools in a dict are not."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""`turn.run` and `turn.stream` take a turn to its answer, and repeat no action. Each rule holds for both clients."""
+"""`turn.run` and `turn.stream` run a turn to its answer without repeating an action, with either client."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""A call that its attempt has not come to reads "has not run", unless another program may have run it."""
+"""A call that was never started is reported as "has not run", unless another program may have run it."""
 
 import asyncio
 import pickle
