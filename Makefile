@@ -30,7 +30,7 @@ LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPRO
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak team check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -80,6 +80,9 @@ load: $(READY) ## Run a one-minute load test (ARGS="--runtime kafka --minutes 5 
 
 soak: $(READY) ## Run a 20-minute load test that fails on errors or memory growth; write bench/soak.json and .svg
 	@$(PY) -m bench.load --minutes 20 --report bench/soak $(ARGS)
+
+team: $(READY) ## Check the memory of every route and command on 150 MB of data (ARGS="--runtime kafka --scale 0.1")
+	@$(PY) -m bench.team $(ARGS)
 
 check: $(READY) ## Check lint, format, types, spelling, imports, generated docs and advisories (OFFLINE=1 skips advisories)
 	$(PY) -m ruff check .
