@@ -1,1 +1,1 @@
-"""Audit: past states and histories from the log, and checks that the log and everything made from it agree."""
+"""Query past states and histories, and verify that the log and everything derived from it agree."""

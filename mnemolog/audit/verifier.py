@@ -1,7 +1,7 @@
-"""`mnemolog-verify`: checks exports, signed heads and receipts offline, and trusts nobody who made them.
+"""`mnemolog-verify`: check exports, signed heads and receipts offline, without trusting their producer.
 
-This one file is the whole verifier: it imports the standard library and `cryptography`, nothing of mnemolog, and may be
-copied anywhere. It follows docs/reference/formats.md, from which another can be written.
+The verifier is this single file. It only needs the standard library and `cryptography`, so it can be copied anywhere.
+It follows docs/reference/formats.md, which is enough to write another implementation.
 
 Each record of the log, a *fact*, has a `version` in its stream (the facts of one entity) and an `ordinal` in its slot
 (one of 4,096 hash buckets). Its hash is its *link*. A stream's links form a hash chain, and a slot's a Merkle tree. A
@@ -32,7 +32,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 EXPORT, HEAD, RECEIPT = "mnemolog/export/1", "mnemolog/head/1", "mnemolog/receipt/1"
 """The `format` field of each kind of document."""
 SIGNED, ROTATED = b"mnemolog/signed/1\n", b"mnemolog/rotation/1\n"
-"""The prefixes of signed bytes, so that a document's signature cannot pass for a key rotation's."""
+"""Signing prefixes, which keep a document's signature from being reused for a key rotation."""
 SEALED = (
     *("ce_type", "ce_time", "ce_subject", "tenant", "stream", "version", "slot", "ordinal"),
     *("command", "index", "count", "actor", "rules"),
@@ -63,7 +63,7 @@ def sha256(*parts: bytes) -> bytes:
 
 
 def link_of(headers: Mapping[str, str], value: bytes) -> bytes:
-    """Return a fact's link: over its sealed headers, each preceded by its length, and the hash of its value."""
+    """Return a fact's link, a hash of its length-prefixed sealed headers and its value's hash."""
     texts = [headers[name].encode() for name in SEALED]
     sealed = b"".join(len(text).to_bytes(4, "big") + text for text in texts)
     return sha256(b"mnemolog/link/1", sha256(sealed), sha256(value))
@@ -177,13 +177,12 @@ class Streams:
     """The links of an export by stream and version, and by slot and ordinal, and the chains that its facts state."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.versions: dict[str, dict[int, bytes]] = {}
         self.ordinals: dict[int, dict[int, bytes]] = {}
         self.chains: dict[tuple[str, int], str] = {}
 
     def add(self, headers: Mapping[str, str], value: bytes) -> None:
-        """Add a fact; of an erasure, also the links of the facts that it erased."""
+        """Add a fact. For an erasure, also add the links of the facts that it erased."""
         stream = headers["stream"]
         slot = int(headers["slot"])
         link = link_of(headers, value)
@@ -208,7 +207,7 @@ class Streams:
     def check_chains(self, *, whole: bool) -> None:
         """Check every chain. Raises Refused.
 
-        If the export is not `whole`, a chain continues after missing versions from what the next fact states.
+        In a partial export, a chain resumes after a gap from the value that the next fact states.
         """
         for stream, links in self.versions.items():
             first_gap = next(n for n in range(len(links) + 1) if n not in links)
@@ -245,7 +244,7 @@ class Streams:
 
 
 def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
-    """Check an export; return a description of it. Raises Refused.
+    """Check an export and return a description of it. Raises Refused.
 
     A complete export must agree with `heads`, which the caller has checked.
     """
@@ -325,9 +324,9 @@ def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
 
 
 def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapping[str, Any]]) -> str:
-    """Check the receipt of an erasure; return what it proves. Raises Refused. The caller has checked `heads`.
+    """Check the receipt of an erasure and return what it proves. Raises Refused. The caller has checked `heads`.
 
-    A receipt has the links of one stream by version, those of its slot by ordinal, and the facts that have erased:
+    A receipt contains a stream's links by version, its slot's links by ordinal, and the erasure facts:
 
         {"stream": "acme/group/01a1…", "entry": "message/01a2…", "links": ["59bb…", …], "chain": "8a10…",
          "slot": {"slot": 758, "links": […], "root": "c4d1…"}, "erasures": [{"headers": {…}, "value": "…"}],
@@ -456,7 +455,7 @@ def _check_against_heads(receipt: Mapping[str, Any], links: Sequence[bytes], hea
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line; return the exit code."""
+    """Run the command line and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="mnemolog-verify", description="Check exports, signed heads (the log's root hashes) and receipts, offline."
     )
@@ -489,7 +488,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     options = parser.parse_args(arguments)
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
-        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # Windows would take its legacy code page
+        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # Windows defaults to a legacy code page
 
     try:
         summary, gaps = _run_checks(options)
@@ -507,7 +506,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _check_public_key(text: str) -> str:
-    """Return a public key as it was given. Raises ArgumentTypeError if it is not one."""
+    """Validate a public key argument, raising ArgumentTypeError if it is invalid."""
     try:
         Ed25519PublicKey.from_public_bytes(bytes.fromhex(text))
     except ValueError:

@@ -22,7 +22,7 @@ _log = logging.getLogger(__name__)
 _REMOVALS = frozenset(kind.TYPE for kind in (MemoryDeleted, MemoryErased, MessageErased))
 _PAGE_FACTS = 1_000
 _PAGES_AT_ONCE = 20
-"""The most pages of a partition that one check reads. The next check continues from there."""
+"""The maximum number of pages that one check reads per partition. The next check resumes from there."""
 _QDRANT_SECONDS = 5
 
 
@@ -33,11 +33,11 @@ class ErasedPoints:
         self._log = log
         self._index = index
         self._offsets = [0] * partitions  # by partition, the next fact to read
-        self._erased_at: dict[str, int] = {}  # by id of a point that may still be stored, when it was erased (µs)
+        self._erased_at: dict[str, int] = {}  # erasure time (µs) of each point that may still be stored
 
     @classmethod
     def connect(cls, settings: Settings, role: str) -> Self:
-        """Return the check for the servers in the settings, with clients of its own. Nothing is sent yet."""
+        """Create a check with its own clients for the configured servers, without connecting yet."""
         index = QdrantDump(create_qdrant_client(settings, _QDRANT_SECONDS), app_name(settings))
         return cls(KafkaLog(cluster(settings, role)), index, settings.partitions)
 

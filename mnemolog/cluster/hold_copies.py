@@ -1,7 +1,7 @@
-"""Carry the legal holds over to the partitions that a repartition has added.
+"""Copy legal holds to the partitions that a repartition has added.
 
-Each sequencer enforces the holds in its own partition. The copies are the first commands of the new topics, so they are
-decided before any deletion, in whichever order the processes are started.
+Each sequencer only enforces the holds in its own partition. The copies are the first commands in the new topics, so
+they are decided before any deletion regardless of startup order.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mnemolog.service.erasure.holds import ACTOR
 
 
 async def queue_hold_copies(log: Log, partitions: int, encode: Encode = encode_command) -> int:
-    """Append a command for each hold that a partition of a copied log lacks. Return how many people are held.
+    """Append a command for each hold that is missing from a partition, and return the number of users on hold.
 
     The commands are idempotent, so this may be repeated. Raises Unavailable.
     """

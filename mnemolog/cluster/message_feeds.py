@@ -26,7 +26,7 @@ _RETRY_SECONDS = 0.5
 
 @asynccontextmanager
 async def open_log(settings: Settings) -> AsyncIterator[Log]:
-    """Provide a reader of the log with a position of its own. Its first read connects."""
+    """Yield an independent log reader, which connects on its first read."""
     log = KafkaLog(cluster(settings, "vectors").for_followers())
     try:
         yield log
@@ -48,7 +48,7 @@ class MessageFeeds:
         self._trouble = ""  # the last error, so that it is logged once
 
     async def prepare(self) -> bool:
-        """Settle where the feeds begin in an earlier release's collection; return whether they can start.
+        """Set the feeds' starting point in an earlier release's collection, and return whether they can start.
 
         A failure is only logged, as erasures must not wait for this.
         """
@@ -69,7 +69,7 @@ class MessageFeeds:
         """Embed a partition's messages until cancelled. `condition` tells how far its indexer is."""
         if not self._settings.embeds_all_messages():
             await asyncio.Future()  # Wait until cancelled: returning would end the partition's indexer, too.
-        while not await self.prepare():  # noqa: ASYNC110 -- no event signals a repair
+        while not await self.prepare():  # noqa: ASYNC110 -- there is no event to wait for
             await asyncio.sleep(_RETRY_SECONDS)
 
         partition = condition.partition
@@ -84,7 +84,7 @@ class MessageFeeds:
                 del self._feeds[partition]
 
     def serve_searchers(self, indexer: MessageIndexer, partition: int, records: Sequence[FactRecord]) -> None:
-        """Have the new messages of users who search embedded at once: by a feed that keeps up, or else by `indexer`."""
+        """Prioritise new messages from users who search, using the feed if it is keeping up or else `indexer`."""
         feed = self._feeds.get(partition)
         if feed is None or feed.count_backlog() > BATCH_MESSAGES:
             indexer.follow(partition, records)
@@ -92,7 +92,7 @@ class MessageFeeds:
             feed.hurry(records[-1].offset + 1)
 
     def is_keeping_up(self) -> bool:
-        """Return whether new messages get their vectors soon, without a request."""
+        """Return whether new messages are being embedded promptly without a request."""
         return bool(self._feeds) and self.count_backlog() <= BATCH_MESSAGES
 
     def count_backlog(self) -> int:

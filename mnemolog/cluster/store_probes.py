@@ -1,6 +1,6 @@
-"""Probes of a worker's paths to Redis and Qdrant. With their results, a worker that is cut off yields to its peers.
+"""Probe a worker's connections to Redis and Qdrant, so that an isolated worker can yield to its peers.
 
-A probe has connections of its own, and covers all partitions: a worker must know what it could take over, too.
+Probes use their own connections and cover all partitions, including those that the worker might take over.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _TIMEOUT_SECONDS = 4
 async def open_redis_probe(settings: Settings) -> AsyncIterator[Probe]:
     """Provide a probe of each partition's node, and of the nodes that all partitions need."""
     app = app_name(settings)
-    # In a Redis Cluster, a key decides the node. So one key of each partition is probed, and one that they share.
+    # In a Redis Cluster the key determines the node, so probe one key per partition and one shared key.
     partition_by_key = {PartitionKeys(app, "probe", p).checkpoint: p for p in range(settings.partitions)}
     partition_by_key[name_drop_flag(app)] = SHARED
     transport = RedisTransport(redis(settings), _TIMEOUT_SECONDS)
@@ -35,7 +35,7 @@ async def open_redis_probe(settings: Settings) -> AsyncIterator[Probe]:
         errors = await find_unreachable(transport, partition_by_key)
         unreachable = {partition_by_key[key]: error for key, error in errors.items()}
         try:
-            await transport.ask(("PING",))  # The configured node may have no partition, but it names the others.
+            await transport.ask(("PING",))  # The configured node may own no partition, but is needed for discovery.
         except Unavailable as error:
             unreachable[SHARED] = str(error)
         return unreachable

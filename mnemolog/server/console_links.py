@@ -1,4 +1,4 @@
-"""One-time links to the console of the server on a data folder. Each works once, within ten minutes.
+"""Single-use console sign-in links for a data folder, valid for ten minutes.
 
 Anyone who can write to the folder can read all its data, so a link needs no further check. The folder contains only a
 hash of the code. If a code is used twice at the same time, only the request that deletes the hash succeeds.
@@ -29,7 +29,6 @@ class Links:
     """The unused console links of one data folder."""
 
     def __init__(self, folder: Path, clock: Callable[[], int] = now) -> None:
-        """`clock` returns µs."""
         self._folder = folder / "console-links"
         self._clock = clock
 

@@ -29,7 +29,7 @@ from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
 
 
-def build_app(  # noqa: PLR0913 -- what only a server has
+def build_app(  # noqa: PLR0913 -- server-only dependencies
     backend: Backend,
     services: Services,
     *,

@@ -1,7 +1,7 @@
 """A lingering holder outlives the program that started it, so that the next program need not load the service.
 
-No program depends on it, so it exits for any process that needs the folder exclusively. Such a process asks by holding
-the handover lock instead of making a call, which also works across versions.
+No program depends on it, so it exits whenever a process needs exclusive access to the folder. That process signals this
+by holding the handover lock, which works across versions.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
 
 
 def dismiss_lingering(sequencing: FileLock, acquire: Callable[[], bool] | None = None) -> bool:
-    """Stop the holder if it is lingering, and return whether its lock has become free. Raises OSError.
+    """Stop a lingering holder, and return whether its lock was freed. Raises OSError.
 
     `acquire` takes that lock before a guest can start the next holder. The timeout is one minute.
     """

@@ -1,4 +1,4 @@
-"""The operator as a caller: its context, and commands that it sends without a use case."""
+"""Helpers for calling the service as the operator, and for sending commands directly."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def envelope_of(tenant: str, command: Command) -> Envelope:
 
 
 def require_accepted(outcome: Outcome) -> Accepted:
-    """Return the acceptance. Raises CommandRejected."""
+    """Return the accepted result, or raise CommandRejected."""
     if isinstance(outcome.result, Rejected):
         raise CommandRejected(outcome.result.detail)
     return outcome.result

@@ -8,18 +8,18 @@ from contextlib import closing, suppress
 from mnemolog.server.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
-"""The first tenant of a folder that a server has created, and of a folder that a program has created."""
+"""The initial tenant of a folder created by a server, and of one created by a program."""
 DEMO_PREFIX = "mnemolog-demo-"
-"""The beginning of the tenants that `mnemolog demo` creates and erases."""
+"""The name prefix of the tenants that `mnemolog demo` creates and erases."""
 _CHOICE_FILE = "tenant.sha256"
 _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
 
 def list_tenants(folder: FolderFiles) -> list[str]:
-    """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
+    """Return the tenants that have facts, without their subscribers. Raises Unavailable or Corrupt.
 
-    A tenant with only erasures is left out. Otherwise a mistyped name in an erasure would add a tenant for good.
-    So are the demo's tenants, of which the log keeps a trace.
+    Tenants that only have erasures are omitted, or a mistyped name in an erasure would add a tenant permanently. Demo
+    tenants are omitted too, since they leave traces in the log.
     """
     tenants: list[str] = []
     if folder.database.exists():
@@ -39,7 +39,7 @@ def list_tenants(folder: FolderFiles) -> list[str]:
 def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
     """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
 
-    The choice is stored, and wins over these defaults: a program's memories must not vanish when a tenant is added.
+    The choice is saved and takes precedence, so that a program's memories do not vanish when a tenant is added.
     """
     tenants = list_tenants(folder)
     choice_file = folder.path / _CHOICE_FILE
@@ -54,7 +54,7 @@ def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
         tenant = next(earlier, LOCAL if tenants else first)
 
     if _hash_name(tenant) != chosen_hash:
-        # A folder that cannot be written must still be readable, so the choice may go unrecorded.
+        # A read-only folder must still work, so failing to save the choice is not an error.
         with suppress(OSError):
             choice_file.touch(mode=0o600)
             choice_file.write_bytes(_hash_name(tenant))

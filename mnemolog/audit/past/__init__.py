@@ -1,1 +1,1 @@
-"""The past: the history of a stream, and the state at any point in time."""
+"""Reconstruct a stream's history, or the state at any point in time."""

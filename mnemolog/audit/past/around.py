@@ -1,4 +1,4 @@
-"""Find the two facts of a slot between which a moment lies, by binary search.
+"""Binary search for the two facts in a slot on either side of a given moment.
 
 An erased fact often has no timestamp left, only its ordinal in the slot. The ordinals of these two facts show whether
 it was written before the moment, without reading the rest of the slot.
@@ -16,7 +16,7 @@ _PROBE_RECORDS = 4
 
 
 async def find_around(log: Facts, index: FactIndex, tenant: str, slot: int, moment: Moment) -> list[FactRecord]:
-    """Return the tenant's last fact up to the moment and its first fact after it, as far as the index lists them."""
+    """Return the tenant's last indexed fact up to the moment, and its first indexed fact after it."""
     partition = partition_of(slot, index.partitions)
     is_of_tenant = AuditSubject(tenant=tenant).wants
 

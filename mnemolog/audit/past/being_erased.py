@@ -1,7 +1,7 @@
 """Find data that is being erased: already hidden from readers, but with facts still in the log.
 
-Answers made from the log must leave such data out, as the views do (guarantee 7). The fact that hides it may be the
-last in the log, so read the log to its end before you answer.
+Answers computed from the log must exclude this data, as the views do (guarantee 7). The fact that hides it may be the
+last one, so read to the end of the log before answering.
 
 1. Deleting a memory hides its stream. So does the start of any stream's erasure; a space's erasure hides its sessions,
    too.
@@ -53,9 +53,9 @@ class HidingReader:
         self._log = log
         self._next_offsets: dict[int, int] = {}  # by partition, how far this reader has come
         self.first_ends: dict[int, int] = {}
-        """By partition, where the log ended when the reading began. A second reading looks for erasures from there."""
+        """Each partition's end offset when reading began. A second reading looks for erasures from there."""
         self._parent_fields: dict[str, Mapping[str, Any]] = {}  # by stream, see `remember_parent`
-        # By stream and subject, who hid it. The stream's own id as the subject hides the whole stream.
+        # Who hid each (stream, subject). A subject equal to the stream's id hides the whole stream.
         self._entries: dict[tuple[str, str], Attribution] = {}
         # By tenant, agent and user: the ordinal below which their data is hidden, and who hid it.
         self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
@@ -87,7 +87,7 @@ class HidingReader:
     # ---- what is hidden ----------------------------------------------------------------------------------------------
 
     async def caught_up(self, partitions: Iterable[int]) -> None:
-        """Read on to the current end of these partitions, to track erasures that began during the earlier reads."""
+        """Read to the current end of these partitions, to find erasures that began during the earlier reads."""
         for partition in partitions:
             async for _ in pages(self, partition, self._next_offsets.get(partition, 0)):
                 pass
@@ -98,7 +98,7 @@ class HidingReader:
         return bool(self._entries or self._owners)
 
     def among(self, facts: Sequence[Fact]) -> Mapping[str, Attribution]:
-        """Return, by fact key, who hid each of these facts that is hidden.
+        """Map the key of each hidden fact in `facts` to the change that hid it.
 
         The first fact of a stream names its owner. If that fact still exists, it must be among `facts`, or have been
         passed to `remember_parent`.
@@ -170,7 +170,7 @@ class HidingReader:
             if isinstance(payload, OwnerErased):
                 owner = (headers["tenant"], payload.agent, payload.invoker)
                 ordinal_bound = payload.bound(int(headers["ordinal"]))
-                # Of several erasures of one owner, the one that hides most counts.
+                # If an owner was erased several times, use the erasure that hides the most.
                 self._owners[owner] = max(
                     self._owners.get(owner, (0, attribution)), (ordinal_bound, attribution), key=_get_hidden_bound
                 )

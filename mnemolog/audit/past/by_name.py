@@ -1,7 +1,7 @@
-"""Find the facts of a session or conversation by its name, when the views cannot say which stream has that name.
+"""Find a session's or conversation's facts by name, when the views cannot resolve the name.
 
-That is the case if the stream was deleted or erased since the requested moment, or if there are no views. The scan
-decodes only the first fact of each stream, and keeps nothing but offsets.
+This happens if the stream has since been deleted or erased, or if there are no views. The scan only decodes each
+stream's first fact, and only keeps offsets.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _PARENT_KINDS = {"space", "owner"}
 
 
 class NameScan:
-    """Selects the streams that have a query's names, those that may have had them, and all possible parents."""
+    """Selects the streams that have or may have had the requested names, and all of their possible parents."""
 
     def __init__(self, question: AuditQuestion, slots: Collection[int], moment: Moment) -> None:
         """Only facts in `slots` are considered."""

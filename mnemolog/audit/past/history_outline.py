@@ -156,7 +156,7 @@ class _OutlineBuilder:
         self._erased: dict[tuple[str, int], _Item] = {}
         self._first_facts: dict[tuple[str, str], Location] = {}  # by stream and entity
         self._setters: dict[tuple[str, str], dict[str, Location]] = {}
-        """For each entity with several facts: by top-level field, the last fact that set it, unless it is the first."""
+        """For each entity with several facts, the last fact after the first that set each top-level field."""
         self._owners: dict[str, tuple[str, bool]] = {}
         """For a query about an owner: by key of each fact that names an owner, its stream and whether it is theirs."""
         self._streams_with_erasures: set[str] = set()
@@ -257,6 +257,6 @@ class _OutlineBuilder:
 def _sort_by_time(items: list[_Item]) -> None:
     """Merge the items of several slots. An erased fact without a timestamp stays before the next fact of its slot."""
     next_time = 0
-    for item in reversed(items):  # The last item of a slot has a timestamp, as an erasure follows what it erases.
+    for item in reversed(items):  # A slot's last item always has a timestamp, since erasures come later.
         item.time = next_time = item.time or next_time
     items.sort(key=attrgetter("time"))

@@ -14,11 +14,11 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.records import FactRecord
 
 ListOffsets = Callable[[int, str], Awaitable[Sequence[int]]]
-"""Returns offsets of a stream's records, given its partition and its name. It may leave some out."""
+"""Returns some or all of a stream's offsets, given its partition and name."""
 
 
 class NeighbourSkipper:
-    """A log reader that reads no more of a conversation once a message has shown it to be another user's."""
+    """A log reader that skips the rest of a conversation once it is known to belong to another user."""
 
     def __init__(self, log: Facts, user: str, slots: Collection[int], list_offsets: ListOffsets) -> None:
         self._log = log
@@ -32,7 +32,7 @@ class NeighbourSkipper:
         self.bounds = log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return a page. One that has only neighbours' records is emptied, as by `FilteredReader`, and not fetched."""
+        """Return a page. If it only has neighbours' records, return blank records without fetching it."""
         skipped_offsets = self._skipped_offsets[partition]
         offsets = range(start, start + limit)
         if skipped_offsets.issuperset(offsets):

@@ -1,4 +1,4 @@
-"""Read facts a second time, in small batches, so that a long answer is never in memory as a whole.
+"""Reread facts in small batches, so that a long answer never has to fit in memory.
 
 The first reading of the log makes an *outline*: the order of the answer, and the location of each fact that it needs.
 The second reading fetches those facts while the answer is being sent, which may take as long as the client likes.
@@ -74,7 +74,7 @@ def make_missing_fact_error() -> Unavailable:
 
 
 class Rereader:
-    """Reads facts by their location, and follows the log for erasures of the streams in an answer."""
+    """Reads facts by location, and watches the log for erasures that affect the answer."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class Rereader:
                 records |= {by_offset[record.offset]: record for record in page if record.value is not None}
                 offsets = offsets[bisect_right(offsets, page[-1].offset) :]
 
-        # This comes last, so that it finds the erasure of every fact that was missing above.
+        # Do this last, so that it finds the erasure of any fact that was missing above.
         for partition in locations_by_partition:
             await self.catch_up(partition)
         return records
@@ -120,7 +120,7 @@ class Rereader:
                     self._on_erasure(decode_fact(record, linked=False))
                 else:
                     self._on_new_fact(record)
-            await asyncio.sleep(0)  # SQLite never yields, and other requests must get a turn.
+            await asyncio.sleep(0)  # SQLite never yields, so let other requests run.
 
     def _is_relevant(self, record: FactRecord) -> bool:
         name = record.headers.get("stream")

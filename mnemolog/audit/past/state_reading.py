@@ -43,11 +43,10 @@ class StateReading:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the log."""
         await self._stack.__aexit__(kind, error, trace)
 
     async def read(self, rows: Iterable[PastRow]) -> AsyncGenerator[list[PastRow], None]:
-        """Yield these rows of the state whole, in batches and in the given order. Raises Unavailable."""
+        """Yield these rows with all of their fields, in batches and in the given order. Raises Unavailable."""
         if self._rereader is None:
             yield list(rows)
             return

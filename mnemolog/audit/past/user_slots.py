@@ -1,6 +1,6 @@
 """Replay a user from a few slots, so that the cost does not grow with the tenant.
 
-The caller says which slots to read. Which of their facts are the user's, and what they say, comes from the log.
+The caller chooses the slots to read. Ownership and content are always taken from the log.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ async def _find_within_limits(log: Facts, partitions: Sequence[int], user: UserF
 class _CachingReader:
     """Caches the first pages, because a replay makes three passes, and on Kafka each scattered fact takes a request.
 
-    Each pass still reads on to the log's present end, where it learns of a cached fact's erasure.
+    Each pass still reads to the current end of the log, so it sees erasures of cached facts.
     """
 
     def __init__(self, log: Facts) -> None:

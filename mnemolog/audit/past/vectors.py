@@ -69,7 +69,7 @@ class PastVectors:
         return {row.key: vectors[commitments[row.key]] for row in memories}
 
     def rank(self, query: str, memories: Sequence[PastRow], vectors: VectorsByKey) -> list[PastHit]:
-        """Return the memories with their similarity, best first. Ties go to an exact text match, then by id."""
+        """Rank memories by similarity, best first. Ties are broken by exact text match, then by id."""
         (query_vector,) = self._embedder.embed([QueryText(query)])
         hits = [PastHit(row, _compute_similarity(query_vector, vectors[row.key])) for row in memories]
         hits.sort(key=lambda hit: (-hit.similarity, hit.row.fields["content"] != query, str(hit.row.fields["id"])))

@@ -1,1 +1,1 @@
-"""Documents that others can check: signed heads and erasure receipts."""
+"""Documents that third parties can verify: signed heads and erasure receipts."""

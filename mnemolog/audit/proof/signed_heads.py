@@ -1,4 +1,4 @@
-"""Signed heads: an auditor's record of each slot, by which later changes or truncation of the log are noticed.
+"""Signed heads, which record the state of each slot so that an auditor can detect later changes or truncation.
 
 A head contains each slot's number of facts and root, the hash of the previous head, and the public key that signs it. A
 new key is signed by the old one. The format is described in docs/reference/formats.md; `verifier` checks it.

@@ -1,6 +1,7 @@
-"""Count the log's remains of an erasure that covers many streams: that of a person, an owner or a space.
+"""Count what remains in the log after erasing a person, an owner or a space, which spans many streams.
 
-Names are gone by then, and a list of ids may be incomplete. So these values in the erasure's slots count as remains:
+By then the names are gone, and the list of ids may be incomplete. We therefore count these values in the erasure's
+slots:
 
 1. the values of every entity that the erasure lists;
 2. the values under any erasure of an owner or a stream that had begun by then, as that may be a part of this erasure;
@@ -30,7 +31,7 @@ _CLOCK_SKEW_MICROS = 5 * SECOND
 
 @dataclass(slots=True)
 class Footprint:
-    """Where an erasure's data was, and how much of that data the log still has."""
+    """Where an erasure's data was stored, and how much of it is still in the log."""
 
     tenant: str
     slots: Collection[int] | None
@@ -69,7 +70,7 @@ class _Value(NamedTuple):
 
 
 class _ErasedFact(NamedTuple):
-    """A fact that was erased, and the later fact of its stream that says so."""
+    """An erased fact, and the later fact that records its erasure."""
 
     subject: str
     version: int
@@ -77,7 +78,7 @@ class _ErasedFact(NamedTuple):
 
 
 class _Coverage:
-    """Tells which entities may be part of an erasure, by rules 1 and 2."""
+    """Determines which entities may be part of an erasure, using rules 1 and 2."""
 
     def __init__(self, footprint: Footprint, erasures: Sequence[Fact]) -> None:
         self._listed = frozenset(footprint.things)
@@ -108,7 +109,7 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
     coverage = _Coverage(footprint, erasures)
     erased_facts = _list_erased_facts(erasures)
 
-    # The eraser works on after the closing fact, so the erasure ends with the last fact that it covers.
+    # The eraser continues after the closing fact, so the erasure ends with the last fact that it covers.
     for erased in erased_facts:
         if coverage.includes(erased.erased_by.stream, erased.subject):
             footprint.time = max(footprint.time, erased.erased_by.time)
@@ -128,7 +129,7 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
 
 
 async def _read_partition(log: Facts, partition: int, footprint: Footprint) -> tuple[list[_Value], list[Fact]]:
-    """Return the values in the footprint's slots, and apart from them the facts that record erasures."""
+    """Return the content values in the footprint's slots, and separately the facts that record erasures."""
     values = []
     erasures = []
     async for page in pages(log, partition):

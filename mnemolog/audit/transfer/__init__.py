@@ -1,1 +1,1 @@
-"""The log as files: exports, imports, and the list of erasures that a restored backup needs."""
+"""Export and import the log, and maintain the list of erasures that a restored backup needs."""

@@ -38,7 +38,7 @@ AnyManifest = TypeVar("AnyManifest")
 
 
 def manifest_text(form: str, manifest: Any) -> bytes:
-    """Return the bytes of a manifest file: the name of the format and the fields of `manifest`, which has slots."""
+    """Serialise a manifest, which must use `__slots__`, together with its format name."""
     return canonical_json.canonical({"format": form, **{name: getattr(manifest, name) for name in manifest.__slots__}})
 
 
@@ -137,7 +137,7 @@ def write_manifest(folder: Path, manifest: ExportManifest) -> None:
 
 @contextmanager
 def open_fact_writer(file: Path, manifest: ExportManifest) -> Iterator[Callable[[FactRecord], None]]:
-    """Yield a function that writes a fact to the file. Afterwards, enter the counts and the digest in the manifest."""
+    """Yield a function that writes a fact to the file. On exit, record the counts and digest in the manifest."""
     digest = hashlib.sha256()
     types = Counter[str]()
     with file.open("wb") as lines:
@@ -199,7 +199,7 @@ def read(folder: Path) -> Iterator[FactRecord]:
 
 
 def read_inbox_positions(folder: Path) -> list[str]:
-    """Return the inbox's positions in each partition of the exported log; nothing if it had none."""
+    """Return the inbox positions for each partition of the exported log, or [] if it had none."""
     file = folder / _INBOX_POSITIONS
     return text_of(file.read_bytes()).splitlines() if file.exists() else []
 
@@ -238,7 +238,7 @@ def since(moment: Moment, predicate: Chosen) -> Chosen:
 
 
 PlacedFact = tuple[Position, int, int, int, FactRecord]
-"""A fact after its sort key: source, slot, ordinal and partition. The order is the same in every log."""
+"""A fact preceded by its sort key: source, slot, ordinal and partition. The order is the same in every log."""
 
 
 def place_fact(record: FactRecord) -> tuple[Position, int, int]:
@@ -258,7 +258,7 @@ async def read_with_order(log: Facts, partition: int, below: int) -> AsyncIterat
 async def merge_partitions(
     sources: Mapping[int, AsyncIterator[PlacedFact]],
 ) -> AsyncIterator[FactRecord]:
-    """Yield the facts of several partitions by source, then slot: the same order for any number of partitions."""
+    """Merge several partitions by source and then slot, which gives the same order for any partition count."""
     # A heap with the next fact of each partition. `async for … break` takes one fact, if there is any.
     next_facts: list[PlacedFact] = []
     for source in sources.values():

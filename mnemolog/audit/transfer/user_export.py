@@ -39,7 +39,7 @@ async def export_user(
     predicate: Chosen = lambda _: True,
     on_progress: OnProgress = ignore_progress,
 ) -> ExportManifest:
-    """Like `export`, for the `tenant` and the `invoker` that the manifest has chosen."""
+    """Like `export`, but only for the `tenant` and `invoker` chosen in the manifest."""
     user = UserFacts(manifest.chosen["tenant"], manifest.chosen["invoker"])
     await user.find_streams(log, range(partitions), on_progress)
     own_partitions = sorted({partition_of(slot, partitions) for slot in user.list_slots()})

@@ -1,4 +1,4 @@
-"""The lines of a list of erasures about verdicts, so that a request to forget outlasts a restore.
+"""List entries for verdicts, so that a request to forget survives a restore.
 
 A backup may have the statement, but not the later request. The list has no texts, so it cannot bring the request back.
 A restore instead does what erasing it would have done: it records the verdicts, and retires the memories.
@@ -39,17 +39,17 @@ _SIGNS = {
     MemoryAdded.TYPE: re.compile(b'"retraction"'),
     MessageRead.TYPE: re.compile("|".join(verdicts.NAMES).encode()),
 }
-"""By fact type, the bytes without which its JSON has no verdict. A false match only costs a decoding."""
+"""Patterns that a fact's JSON must contain to have a verdict. A false match only costs an extra decode."""
 
 
 def may_bear_verdict(record: FactRecord) -> bool:
-    """Tell, without decoding a fact, whether it may add a retraction or record a verdict."""
+    """Return whether a fact may add a retraction or record a verdict, without decoding it."""
     sign = _SIGNS.get(record.headers["ce_type"])
     return bool(sign and sign.search(record.value or b""))
 
 
 def list_verdicts(histories: Iterable[Sequence[Fact]]) -> Iterator[VerdictLine]:
-    """Yield a partition's lines, given the facts of all that was retired or withdrawn, or `may_bear_verdict`."""
+    """Yield a partition's verdict lines from the histories of retired, withdrawn or `may_bear_verdict` entities."""
     by_tenant: dict[str, dict[str, Sequence[Fact]]] = defaultdict(dict)
     for facts in histories:
         by_tenant[facts[0].tenant][facts[0].subject] = facts
@@ -115,7 +115,7 @@ def _map_superseded(states: verdicts.Family) -> dict[str, list[str]]:
 
 
 class VerdictPlanner:
-    """Plans the commands that bring a log in line with a list's verdicts. Pass each fact to `take` once."""
+    """Plans the commands that apply a list's verdicts to a log. Pass each fact to `take` once."""
 
     def __init__(self, lines: Iterable[VerdictLine]) -> None:
         self._lines = list(lines)
@@ -124,7 +124,10 @@ class VerdictPlanner:
             for line in self._lines
             for subject in (line.subject, *line.memories, *map(entry, line.messages))
         }
-        """By tenant and subject, this log's facts of all that the lines name. Empty for what the log lacks."""
+        """This log's facts for every entity in the lines, by tenant and subject.
+
+        Missing entities have an empty list.
+        """
 
     def take(self, record: FactRecord) -> None:
         """Keep a fact if a line names its subject."""
@@ -139,7 +142,7 @@ class VerdictPlanner:
             # A message's subject is "message/<id>", and a retraction's is its bare id.
             is_retraction = line.subject == message_of(line.subject)
             if is_retraction and self._facts[tenant, line.subject]:
-                continue  # This log knows the request, and what became of it.
+                continue  # This log already contains the request and its outcome.
 
             for identifier, listed in line.messages.items():
                 facts = self._facts[tenant, entry(identifier)]

@@ -1,1 +1,1 @@
-"""Verification: whether log, views and vectors agree, and are as they were written."""
+"""Verify that the log, views and vectors are consistent and unmodified."""

@@ -1,9 +1,9 @@
-"""Check a partition's fact records in order: each chain, version and ordinal, across the holes left by erasures.
+"""Check the chains, versions and ordinals of a partition's facts, allowing for the holes left by erasures.
 
 1. A fact's link is computed from its bytes and must continue its stream's chain; otherwise the fact was altered.
 2. Versions and ordinals have no gaps. For each missing fact there must be an `Erased`, whose copy of the link continues
    the chain.
-3. Within a slot of the log, ordinals rise, and within the partition, sources do: nothing was reordered.
+3. Ordinals increase within a slot, and sources increase within the partition, which shows that nothing was reordered.
 4. A tombstone must name a fact that an `Erased` has erased.
 5. For each slot, a Merkle tree over its links gives the roots that signed heads are compared with.
 
@@ -40,7 +40,7 @@ _get_transport_headers = itemgetter("ce_id", "ce_source", "ce_specversion", "con
 _CONSTANTS = ("mnemolog", "1.0", "application/json")
 """The values of "ce_source", "ce_specversion" and "content-type" in every fact."""
 _HEADER_COUNT = len(SEALED) + 6
-"""The sealed headers and the six transport headers. Only "traceparent" may come on top."""
+"""The sealed headers plus six transport headers. The only other header allowed is "traceparent"."""
 _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 
@@ -54,7 +54,7 @@ class _Stream:
     chain: bytes
     next: int = 0  # the first version that is not in `chain`
     last: str = ""
-    """The "ce_time" of the last fact. These texts sort like the times that they stand for."""
+    """The "ce_time" of the last fact. These strings sort chronologically."""
     waiting: dict[int, tuple[bytes, str]] = field(default_factory=dict)
     took: dict[int, bytes] = field(default_factory=dict)
 
@@ -74,9 +74,9 @@ class _Slot:
 
 
 class ChainCheck:
-    """The check of one partition.
+    """Checks the hash chains of one partition.
 
-    `heads` are, for each slot, the numbers of facts for which `root` will be asked.
+    `heads` gives, for each slot, the sizes at which `root` will be called.
     """
 
     def __init__(
@@ -139,7 +139,7 @@ class ChainCheck:
     def root(self, slot: int, size: int) -> bytes | None:
         """Return the root that a slot had with `size` facts.
 
-        None if it never had so many, or if that size was not in `heads`.
+        Returns None if the slot never reached that size, or if the size was not in `heads`.
         """
         if size == 0:
             return Tree().root()
@@ -252,7 +252,7 @@ class ChainCheck:
             self._differences.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
 
     def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, stated_chain: str) -> None:
-        """Add a link to its stream's chain, or keep it waiting while an earlier version is missing."""
+        """Add a link to its stream's chain, or buffer it if an earlier version is missing."""
         if version < stream.next or version in stream.waiting or version in stream.took:
             self._differences.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
         elif version > stream.next:
@@ -278,13 +278,13 @@ class ChainCheck:
         computed = hash_chain.extend(stream.chain, link)
         if computed.hex() != stated_chain:
             self._differences.wrong(f"the chain of stream {name} breaks at version {stream.next}")
-            # Go on from the stated chain, so that one altered fact is not reported for every later version.
+            # Continue from the stated chain, so that one altered fact is not reported for every later version.
             computed = bytes.fromhex(stated_chain)
         stream.chain = computed
         stream.next += 1
 
     def _extend_slot(self, slot: int, slot_state: _Slot, ordinal: int, link: bytes, key: str) -> None:
-        """Add a link to its slot's tree, with those that waited for it; or keep it waiting behind a gap."""
+        """Add a link and any buffered successors to its slot's tree, or buffer it if there is a gap."""
         if ordinal < slot_state.tree.size or ordinal in slot_state.waiting:
             self._differences.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
             return

@@ -2,11 +2,10 @@
 
 The vectors must be equal except for rounding. A built-in model, however, may have run in integers or in floats:
 
-1. A vector that equals the embedding in either precision is right.
-2. In integers, another kind of processor gives a slightly different vector, so a vector that is merely close is
-   accepted.
-3. A close vector is still wrong if it equals the embedding of another such text. So two swapped vectors are noticed,
-   even if their texts are nearly the same.
+1. A vector is correct if it equals the embedding in either precision.
+2. Integer results vary slightly between processors, so a close vector is also accepted.
+3. A close vector is still wrong if it equals the embedding of another such text. This detects swapped vectors even if
+   their texts are nearly identical.
 """
 
 from __future__ import annotations
@@ -39,10 +38,10 @@ class _CloseVector(NamedTuple):
 
 
 class EmbeddingCheck:
-    """Takes points with their texts, and finds the points whose vector is not the embedding of their text."""
+    """Finds points whose vector does not match the embedding of their text."""
 
     def __init__(self, embed: EmbedTexts, embed_in_other_precision: EmbedTexts | None = None) -> None:
-        """The second function is for a model with two precisions. It gets only texts with a close, unequal vector."""
+        """The second function is for models with two precisions. It is only called for close but unequal vectors."""
         self._embed = embed
         self._embed_in_other_precision = embed_in_other_precision
         self._batch: list[tuple[StoredPoint, str]] = []
@@ -89,7 +88,7 @@ class EmbeddingCheck:
                     self._close.append(_CloseVector(point.id, _normalise(point.vector), expected))
 
     def _find_swapped(self) -> None:
-        """Record as wrong each close vector that equals an expected one: that is never its own text's (rule 3)."""
+        """Flag close vectors that exactly match an expected vector, which must belong to another text (rule 3)."""
         close, self._close = self._close, []
         if close:
             expected = np.concatenate([vector.expected for vector in close])

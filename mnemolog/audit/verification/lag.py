@@ -1,6 +1,6 @@
 """Wait briefly for a store that lags behind the log, and count what it still lacks.
 
-A busy deployment always lags a little, which must not make an audit incomplete. A stalled worker must.
+A busy deployment always lags slightly, which should not make an audit incomplete. A stalled worker should.
 """
 
 from __future__ import annotations

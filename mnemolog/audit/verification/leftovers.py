@@ -3,8 +3,8 @@
 A sequencer erases the records that its state lists, so a state that has missed facts finishes too early. Deciding the
 commands again does not always show that, because an erasure removes the facts that such decisions depend on.
 
-A finished erasure no longer names its owner. So it can be checked only while the log has its command, or the fact that
-began it.
+A finished erasure no longer names its owner, so it can only be checked while the log still has its command or its
+opening fact.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from mnemolog.domain.values.streams import own_id
 _COUNTED = 1_000
 """The limit for counting the leftovers of one erasure."""
 _TIMELESS = slice(14, None)
-"""The part of an id that follows from its command alone."""
+"""The part of an id that depends only on its command."""
 _ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRange.TYPE})
 
 
 class LeftoverCheck:
-    """Records the erasures among a partition's commands and facts, which come in the order of the log."""
+    """Tracks the erasures in a partition's commands and facts, which must be passed in log order."""
 
     def __init__(self, state: StateReader) -> None:
         """All facts are folded into `state`."""
         self._state = state
         self._begun: dict[str, tuple[bytes, float]] = {}
-        """By an erasure's id: its owner's hash, and the ordinal below which it erases, if it was given one."""
+        """Maps each erasure's id to its owner's hash and, if specified, the ordinal below which it erases."""
         self._whole_space_command = ""  # the id of the last command that may erase a space with its sessions
         self._finished: dict[bytes, tuple[float, str]] = {}
         """By the hash of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
@@ -78,7 +78,7 @@ class LeftoverCheck:
                 pass
 
     def _record_finished(self, hashed: bytes, below: float, closing: Fact) -> None:
-        """Record a finished erasure. Of several for one owner, the one with the highest bound counts."""
+        """Record a finished erasure. If an owner has several, keep the one with the highest bound."""
         self._finished[hashed] = max(self._finished.get(hashed, (0, "")), (below, closing.stream))
 
     def describe_leftovers(self) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Verify a partition: its chains, the signed heads, its commands decided again, and its views."""
+"""Verify a partition by checking its chains, signed heads and views, and by deciding its commands again."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ class SlotHead:
 class PartitionReport:
     """The result for one partition. `heads` are, by slot, the number of facts and the root as hex.
 
-    `strays` are the offsets of records that are no facts.
+    `strays` are the offsets of records that are not facts.
     """
 
     partition: int
     found: Differences = field(default_factory=Differences)
     facts: int = 0
-    derived: int = 0  # the facts that their commands gave again, byte for byte
+    derived: int = 0  # facts reproduced byte for byte from their commands
     folded: int = 0  # the facts that were applied without that check
     rows: int | None = None  # the rows of the views that were compared; None if the views were not
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
     strays: Sequence[int] = ()
-    unprojected: int = 0  # the facts that the views have not reached, and that were therefore not compared
+    unprojected: int = 0  # facts not compared because the views lag
 
 
 class _Attempt(NamedTuple):
@@ -120,7 +120,7 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
 
 
 async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews]:
-    """Verify a partition; return the result, and the views folded from its facts.
+    """Verify a partition and return the result, and the views folded from its facts.
 
     1. Check chains, versions and ordinals, and compare the roots with signed heads. If the log itself is wrong here,
        the other steps are skipped: there is nothing reliable to compare with.
@@ -142,9 +142,9 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
 
 
 async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
-    """Verify once; also return whether the chains are sound. If they are not, nothing else is checked.
+    """Run one verification attempt. If the chains are broken, nothing else is checked.
 
-    An erasure cannot be the cause of unsound chains.
+    Broken chains cannot be caused by a concurrent erasure.
     """
     if check.apart is not None:
         return await _verify_in_parallel(log, partition, check, check.apart)
@@ -187,7 +187,7 @@ async def _find_fold_end(partition: int, check: Check, end: int) -> int:
 async def rederive_facts(
     log: Facts, share: SlotShare, check: Check, summary: ChainSummary, on_fact: Callable[[Fact], None] | None = None
 ) -> tuple[DerivationCounts, Differences]:
-    """Decide the commands of a share again; return the counts and the differences."""
+    """Decide the commands of a share again and return the counts and the differences."""
     differences = Differences()
     derivation = Derivation(share, check.state(), check.rules, differences, on_fact)
     await derivation.run(log, summary, on_progress=check.on_progress)

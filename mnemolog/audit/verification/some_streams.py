@@ -25,7 +25,7 @@ class StreamSubset:
         """`project` returns the changes that a fact makes to the views."""
         self.of_log = Differences()
         self.of_views: dict[str, str] = {}
-        """A description of each differing row, by its key."""
+        """Descriptions of the mismatched rows, by key."""
         self._partition = partition
         self._walk = ChainCheck(partition, partitions, self.of_log)
         self._folded = FoldedViews(project, dict)
@@ -37,7 +37,7 @@ class StreamSubset:
 
     @property
     def rows(self) -> Sequence[str]:
-        """The keys of all rows that these facts have made, also of those that they have dropped."""
+        """The keys of all rows that these facts created, including those that were later dropped."""
         return [*self._folded.rows, *self._folded.dropped]
 
     def take(self, records: Sequence[FactRecord]) -> None:
@@ -53,6 +53,6 @@ class StreamSubset:
         self._walk.finish_streams()
 
     async def compare(self, views: StoredViews, rows: Sequence[str]) -> None:
-        """Compare some rows with the facts, unless the facts are faulty. The views must have reached these facts."""
+        """Compare rows with the facts, unless the facts failed verification. The views must include these facts."""
         if not self.of_log.count:
             self.of_views |= await row_differences(views, self._folded, self._partition, rows)

@@ -1,6 +1,6 @@
 """A dictionary that spills its entries to a temporary file when it grows, so that an audit's memory is bounded.
 
-SQLite unlinks the file as soon as it has opened it, so nothing stays behind, even after a crash.
+SQLite unlinks the file as soon as it is opened, so nothing is left behind even after a crash.
 """
 
 from __future__ import annotations
@@ -19,12 +19,10 @@ class SpillingDict(MutableMapping[str, _V]):
     """A mapping that spills to disk. A value that was read may be a copy: assign it back before mutating it."""
 
     def __init__(self) -> None:
-        """Start empty, and without a file."""
         self._recent: dict[str, _V] = {}  # these override the file's entries
         self._file: sqlite3.Connection | None = None
 
     def __getitem__(self, key: str) -> _V:
-        """Return a value from memory, or from the file."""
         if self._file is None or key in self._recent:
             return self._recent[key]
         for (stored,) in self._file.execute("SELECT value FROM entries WHERE key = ?", (key,)):
@@ -39,19 +37,17 @@ class SpillingDict(MutableMapping[str, _V]):
         self._recent[key] = value
 
     def __delitem__(self, key: str) -> None:
-        """Delete an entry in both places."""
+        """Delete an entry from both memory and the file."""
         stored = self._file is not None and self._file.execute("DELETE FROM entries WHERE key = ?", (key,)).rowcount
         if key in self._recent or not stored:
             del self._recent[key]  # raises KeyError if neither has it
 
     def __iter__(self) -> Iterator[str]:
-        """Yield the keys, in any order."""
         if self._file is None:
             return iter(self._recent)
         return (key for (key,) in self._spill().execute("SELECT key FROM entries"))
 
     def __len__(self) -> int:
-        """Count the entries."""
         if self._file is None:
             return len(self._recent)
         return int(self._spill().execute("SELECT count(*) FROM entries").fetchone()[0])

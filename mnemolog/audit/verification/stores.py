@@ -1,7 +1,7 @@
 """Compare the stored views with a fold of the log.
 
-Of the views, every row, its places, every index and the lists of offsets are compared. The fold here is a second,
-simple implementation that uses no store: code must not check itself.
+This compares every row, its places, every index and the offset lists. The fold is a separate, simple implementation, so
+that the store is not checked against itself.
 
 A row's *places* say which sorted indexes list it, and with what score.
 """
@@ -24,7 +24,7 @@ from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
 
 _ATTEMPTS = 50
-"""How often differences are compared again while a projector keeps writing. Those that remain are reported."""
+"""How many times to recheck differences while a projector is writing, before reporting them."""
 _ROWS_AT_ONCE = 1_000
 """The number of rows compared before yielding to other tasks. A store in a file never yields by itself."""
 Project = Callable[[Fact], Sequence[Op]]
@@ -38,9 +38,9 @@ class FoldedViews:
         self._project = project
         self.rows: MutableMapping[str, dict[str, Any]] = mapping()
         self.places: MutableMapping[str, dict[str, tuple[str, int]]] = mapping()
-        """By row key, then by family of indexes: the index that lists the row, and its score there."""
+        """Each row's index and score, by row key and index family."""
         self.dropped: MutableMapping[str, int] = mapping()
-        """By key of a dropped row, the offset of the fact that dropped it."""
+        """The offset of the fact that dropped each row, by row key."""
         self.offset = 0  # of the next record to fold
 
     def take(self, fact: Fact) -> None:
@@ -143,7 +143,7 @@ async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) 
 async def row_differences(
     views: StoredViews, folded: FoldedViews, partition: int, rows: Sequence[str] | None
 ) -> dict[str, str]:
-    """Return a sentence for each row that differs, by key. `rows` are the keys to compare, or None for all."""
+    """Describe each mismatched row, by key. `rows` are the keys to compare, or None for all."""
     if rows is not None and not rows:
         return {}
 
@@ -168,7 +168,7 @@ async def row_differences(
 async def _index_differences(
     views: StoredViews, folded: FoldedViews, partition: int, names: Sequence[str] | None
 ) -> dict[str, str]:
-    """Return a sentence for each index that differs, by name. `names` are those to compare, or None for all."""
+    """Describe each mismatched index, by name. `names` are the indexes to compare, or None for all."""
     if names is not None and not names:
         return {}
 
@@ -189,7 +189,7 @@ async def _index_differences(
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
-    """Return a sentence on how a stored row differs from the fold of the log, or "" if it does not."""
+    """Describe how a stored row differs from the log, or return "" if it matches."""
     expected_fields = folded.rows.get(row.key)
     if expected_fields is None:
         return f"row {row.key} exists, but should not according to the log"
@@ -214,7 +214,7 @@ def _has_same_field(left: Mapping[str, Any], right: Mapping[str, Any], name: str
 
 
 def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
-    """Return a sentence on how an index differs from the expected digest and size, or "" if it does not."""
+    """Describe how an index differs from the expected digest and size, or return "" if it matches."""
     if index.digest != digest:
         return f"index {index.name} has members that do not match the log"
     if index.size != size:

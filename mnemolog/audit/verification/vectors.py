@@ -45,7 +45,7 @@ class ExpectedVector(NamedTuple):
 class Memories:
     """The readable memories of a partition by id, and the offsets at which memories and messages were removed.
 
-    `offset` is where the fold ended. `messages` may have a vector, and need not.
+    `offset` is where the fold ended. Vectors are optional for `messages`.
     """
 
     wanted: Mapping[str, ExpectedVector]
@@ -143,7 +143,7 @@ async def compare_vectors(
 async def _drop_changed_meanwhile(
     log: Facts, memories: Mapping[int, Memories], wrong: MutableMapping[str, str]
 ) -> None:
-    """Remove from `wrong` the vectors that facts after the fold may have changed, which is no fault."""
+    """Remove vectors from `wrong` if facts after the fold may have changed them."""
     for partition, partition_memories in memories.items():
         async for page in pages(log, partition, partition_memories.offset):
             for record in page:
@@ -157,7 +157,7 @@ def _list_changed(record: FactRecord) -> list[str]:
 
 
 def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
-    """Check a point that is no memory's, and so must be a message's. Return the fault as a sentence, or ""."""
+    """Check a point that must belong to a message, and describe the problem or return ""."""
     scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
     if scope is None:
         return f"vector {point.id} exists, but according to the log there is no such memory or message"
@@ -167,7 +167,7 @@ def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], v
 
 
 def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVectors) -> str:
-    """Return a sentence on how a point differs from its memory, or "" if it does not."""
+    """Describe how a point differs from its memory, or return "" if it matches."""
     if point.version != memory.version:
         return (
             f"vector {point.id} was built from text version {point.version}, "

@@ -1,4 +1,4 @@
-"""The state of the retention loop's first pass, which erases what became due while a folder was closed."""
+"""Track the retention loop's first pass, which erases data that became due while a folder was closed."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from mnemolog.workers.retention.sweeper import Propose
 
 _POLL_SECONDS = 0.002
 _LOOKUP_SECONDS = 1.0
-"""The timeout for learning whether anything is due. That normally takes milliseconds."""
+"""How long to wait to learn whether anything is due. This normally takes milliseconds."""
 
 
 class CatchUp:
-    """Written by the retention loop, and awaited on any other thread."""
+    """Tracks the first pass. The retention loop updates it, and any thread can wait for it."""
 
     def __init__(self) -> None:
         self._has_backlog = False
@@ -32,7 +32,7 @@ class CatchUp:
         return record_and_propose
 
     def finish(self) -> None:
-        """Record that the pass has ended, even by an error: reads must not wait for a retry."""
+        """Record that the pass has ended, even if it failed, so that reads do not wait for a retry."""
         self._is_finished = True
 
     async def is_behind(self) -> bool:

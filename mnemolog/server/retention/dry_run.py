@@ -1,6 +1,6 @@
 """Count the commands of the retention worker's `TimerPlan` without sending them.
 
-No sequencer answers a dry run, so this module predicts from the views which commands a legal hold would block.
+No sequencer is involved in a dry run, so the views are used to predict which commands a legal hold would block.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A report of each nightly sweep's deletions: one line per night in a file, with the hash of the line before.
+"""A hash-chained report of each night's deletions, stored as one line per night.
 
-It contains numbers and tenants' names, no personal data. If a line is changed or removed, the chain breaks, and
-`mnemolog retention report` says where. A person who can write the file could replace all of it, so keep a copy
+The report contains counts and tenant names, but no personal data. Changing or removing a line breaks the chain, and
+`mnemolog retention report` shows where. Anyone with write access could replace the whole file, so keep a copy
 elsewhere.
 """
 
@@ -25,10 +25,9 @@ _FIRST_HASH = "0" * 64
 
 
 class NightlyReport:
-    """Appends to the report's file; without a path, it does nothing."""
+    """Appends to the report file. Does nothing if there is no path."""
 
     def __init__(self, path: Path | None) -> None:
-        """`path` is the file."""
         self._path = path
 
     def add(self, night: int, now: int, report: RetentionReport) -> None:
@@ -73,7 +72,7 @@ def _hash(line: bytes) -> str:
 
 
 def report_nights(path: Path, *, as_json: bool) -> int:
-    """Print what was deleted each night; return 1 if the chain is broken or there is no report."""
+    """Print what was deleted each night and return 1 if the chain is broken or there is no report."""
     previous_hash = _FIRST_HASH
     broken = has_kept = False
     lines = path.read_bytes().splitlines() if path.exists() else []
