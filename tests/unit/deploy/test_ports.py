@@ -9,7 +9,7 @@ from deploy.stack.kafka import free_port
 pytestmark = pytest.mark.unit
 
 
-def test_a_port_is_given_to_nobody_else_until_its_server_starts():
+def test_a_port_stays_reserved_until_its_server_starts():
     reserved = {free_port() for _ in range(50)}
     for _ in range(5_000):
         with socket.socket() as other:

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]
 
 
-def test_the_memory_of_a_web_application_is_opened_before_its_loop(tmp_path, monkeypatch):
+def test_a_web_application_can_open_its_memory_before_its_event_loop_starts(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     programs = read_programs("operate/folder.md")

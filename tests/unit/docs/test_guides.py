@@ -140,7 +140,7 @@ def test_what_the_model_stores_with_a_tool_belongs_to_its_chat(run_page):
 
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not on the path")
-def test_prometheus_takes_the_configuration_for_monitoring(tmp_path):
+def test_promtool_accepts_the_monitoring_configuration(tmp_path):
     shutil.copy(ROOT / "deploy/prometheus/mnemolog.rules.yml", tmp_path)
     (tmp_path / "metrics").write_text("made-up")
     configuration = fill_in(*read_programs("operate/monitoring.md", "yaml"), {"/run/secrets": str(tmp_path)})
@@ -151,7 +151,7 @@ def test_prometheus_takes_the_configuration_for_monitoring(tmp_path):
     assert (done.returncode, "1 rule files found" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
-def test_the_data_of_mem0_and_chromadb_reach_their_people(run_page):
+def test_data_from_mem0_and_chromadb_is_imported_for_the_right_users(run_page):
     """Neither package is installed, so two stand-ins return results in their formats."""
     from_mem0 = {"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}
     from_chromadb = {"ids": ["n1"], "documents": ["Likes cake"], "metadatas": [{"user": "cy"}]}
@@ -164,7 +164,7 @@ def test_the_data_of_mem0_and_chromadb_reach_their_people(run_page):
         assert [(entry.key, entry.text) for entry in memory.list(user="cy")] == [("n1", "Likes cake")]
 
 
-def test_after_a_privacy_request_only_the_copies_have_the_texts(run_page, tmp_path):
+def test_after_a_privacy_request_only_the_exports_contain_the_texts(run_page, tmp_path):
     run_page("privacy/requests.md")
     assert sorted(Path(file).name for file in find_files(tmp_path, b"called Mia")) == ["ann.json", "ann.txt"]
     assert not re.search(r"\bann\b", Path("receipt.json").read_text("utf-8"))
@@ -182,7 +182,7 @@ def test_a_folder_of_an_earlier_release_is_upgraded(run_page, release):
 
 
 @pytest.mark.parametrize(("page", "test"), RUN_ELSEWHERE.items())
-def test_a_page_that_is_left_out_has_its_own_test(page, test):
+def test_every_excluded_page_has_its_own_test(page, test):
     assert f'"{page}"' in (ROOT / "tests" / test).read_text("utf-8")
 
 

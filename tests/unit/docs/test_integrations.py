@@ -70,7 +70,7 @@ def test_adks_registry_makes_the_service_from_a_url():
         asyncio.run(service.close())
 
 
-def test_openais_second_chat_is_given_the_first(memory, replies, requests, capsys):
+def test_with_openai_the_second_chat_recalls_the_first(memory, replies, requests, capsys):
     pytest.importorskip("agents").set_tracing_disabled(True)
     for answer in ("Noted.", "To Oslo."):
         text = {"type": "output_text", "text": answer, "annotations": []}
@@ -82,7 +82,7 @@ def test_openais_second_chat_is_given_the_first(memory, replies, requests, capsy
     assert_monday_was_given(memory)
 
 
-def test_langchains_second_chat_is_given_the_first(memory, monkeypatch, capsys):
+def test_with_langchain_the_second_chat_recalls_the_first(memory, monkeypatch, capsys):
     pytest.importorskip("langchain")
     from tests.support.langchain_model import ScriptedModel
 

@@ -108,7 +108,7 @@ def test_other_conditions_are_false_in_every_evaluator(where: dict[str, Any]) ->
     assert evaluate_everywhere(where) == {False}
 
 
-def test_no_metadata_is_like_an_empty_one() -> None:
+def test_missing_metadata_is_treated_as_empty() -> None:
     """An entry without any metadata lacks every key."""
     assert parse({"topic": {"$ne": "ui"}}).holds(None)
     assert not parse({"topic": "ui"}).holds(None)

@@ -61,7 +61,7 @@ def kinds(story: Story) -> set[type[Payload]]:
 # ---- expiry ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_record_goes_if_it_was_created_before_the_cutoff() -> None:
+def test_a_record_expires_if_it_was_created_before_the_cutoff() -> None:
     """Not by its last change, and not one that was created at the cutoff itself; a re-run changes nothing."""
     story = given(add_memory(), add_message())
     memory, message = story.log[0][0], story.log[1][0]
@@ -75,13 +75,13 @@ def test_a_record_goes_if_it_was_created_before_the_cutoff() -> None:
     story.when(expire("message", message_id, message.time + 1), by=WORKER).refused(Reason.NOT_FOUND)
 
 
-def test_a_cutoff_that_has_not_come_takes_nothing() -> None:
+def test_a_cutoff_in_the_future_erases_nothing() -> None:
     """No proposal of a worker whose clock is wrong takes what is being written now."""
     story = given(add_memory())
     story.when(expire("memory", story.id("memory"), story.now + DAY), by=WORKER).refused(Reason.NOT_DUE)
 
 
-def test_guarantee_8_nothing_of_another_tenant_expires() -> None:
+def test_guarantee_8_a_tenant_cannot_expire_another_tenants_records() -> None:
     """A foreign id names nothing."""
     story = given(add_memory(), add_message())
     message = story.log[1][0].subject.removeprefix("message/")
@@ -93,7 +93,7 @@ def test_guarantee_8_nothing_of_another_tenant_expires() -> None:
 # ---- the grace -------------------------------------------------------------------------------------------------------
 
 
-def test_what_was_soft_deleted_is_kept_for_the_grace() -> None:
+def test_soft_deleted_data_is_kept_for_the_grace_period() -> None:
     """A proposal with a cutoff takes what was hidden by then, and the grace of the rules bounds every cutoff."""
     story = given(create_space(), rules=Rules(grace=60))
     space = story.id("space")
@@ -142,7 +142,7 @@ def test_a_small_session_or_space_is_erased_by_one_fact() -> None:
     assert story.when(create_space(deduplication_key="K")).facts
 
 
-def test_what_was_soft_deleted_can_be_erased_at_once() -> None:
+def test_soft_deleted_data_can_be_erased_immediately_on_request() -> None:
     """The grace is for those who do not ask."""
     story = given(create_space())
     space = story.id("space")
@@ -151,7 +151,7 @@ def test_what_was_soft_deleted_can_be_erased_at_once() -> None:
     story.when(delete_space(space)).when(erase("space", space)).then(SpaceErased)
 
 
-def test_memories_and_messages_are_erased_as_their_deletion_does() -> None:
+def test_erasing_a_memory_or_message_writes_the_same_fact_as_deleting_it() -> None:
     """The same fact, by their id."""
     story = given(add_memory(), add_message())
     message = story.log[1][0].subject.removeprefix("message/")
@@ -162,7 +162,7 @@ def test_memories_and_messages_are_erased_as_their_deletion_does() -> None:
         story.when(erase(kind, story.id("memory"))).refused(Reason.NOT_FOUND)
 
 
-def test_a_large_session_is_hidden_and_goes_in_ranges() -> None:
+def test_a_large_session_is_hidden_and_then_erased_in_ranges() -> None:
     """Twice what one command may take: one command hides it and takes a few facts, the eraser the rest."""
     story = given(create_space())
     space = story.id("space")
@@ -180,7 +180,7 @@ def test_a_large_session_is_hidden_and_goes_in_ranges() -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
-def test_a_space_goes_with_its_sessions(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+def test_a_space_is_erased_with_its_sessions(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
     """Its own facts first, then sessions in bounded steps, some hidden before, then what hid it."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = given(create_space())
@@ -228,7 +228,7 @@ def test_an_owner_is_hidden_by_one_fact() -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
-def test_guarantee_7_an_owner_goes_in_bounded_steps(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+def test_guarantee_7_an_owner_is_erased_in_bounded_steps(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
     """Everything of before, also what has many facts, and the fact that named him; nothing of since or of others."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = owner()
@@ -247,7 +247,7 @@ def test_guarantee_7_an_owner_goes_in_bounded_steps(monkeypatch: pytest.MonkeyPa
     assert not story.state.erasing
 
 
-def test_an_owner_without_anything_has_nothing_to_erase() -> None:
+def test_erasing_an_owner_without_data_is_rejected() -> None:
     """Neither one who never was, nor one who has been erased."""
     story = owner()
     story.when(erase_owner(invoker="carl")).refused(Reason.NOT_FOUND)
@@ -257,7 +257,7 @@ def test_an_owner_without_anything_has_nothing_to_erase() -> None:
     story.when(erase_owner()).refused(Reason.NOT_FOUND)
 
 
-def test_two_erasures_of_an_owner_both_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_erasures_of_the_same_owner_both_finish(monkeypatch: pytest.MonkeyPatch) -> None:
     """The second hides what came since the first; each closes when nothing below it is left."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = owner().when(erase_owner()).when(add_memory("since")).when(erase_owner())

@@ -97,7 +97,7 @@ def commands() -> list[Command]:
     ]
 
 
-def test_sealing_and_deciding_give_the_worked_facts() -> None:
+def test_sealing_and_deciding_reproduce_the_test_vectors_byte_for_byte() -> None:
     """`seal`, then `decide`, write the worked records byte for byte: salts, digests, headers, values, links, chains.
 
     The first is sealed, as its stream bears the id of another moment; the second is decided upon it.
@@ -145,7 +145,7 @@ def test_digests_cover_one_part_as_the_caller_sent_it() -> None:
     assert codec.canonical_part(commands()[0].parts[0]) == b'{"content":"likes tea","metadata":{"a":null,"b":1}}'
 
 
-def test_sealing_is_the_same_whatever_else_is_carried() -> None:
+def test_transport_headers_do_not_affect_the_link_or_the_value() -> None:
     """Source and trace are transport: another run's differ, and link and value stay."""
     case = DecisionContext("c", "acme", "client/sb", 758, SECRET, commands()[0], 0, ZeroRules())
     memory = FACTS[0]["sealed_headers"]["ce_subject"]
@@ -163,7 +163,7 @@ def test_sealing_is_the_same_whatever_else_is_carried() -> None:
     assert set(traced.headers) - set(plain.headers) == {"traceparent"}
 
 
-def test_a_fact_says_only_what_was_sent() -> None:
+def test_a_fact_contains_only_the_fields_that_were_sent() -> None:
     """An absent field is absent in the value, a null one null: an update of one must not look like one of the other."""
     assert dump_given(MemoryUpdated(metadata=None)) == {"metadata": None}
     assert dump_given(MemoryUpdated(content="x")) == {"content": "x"}

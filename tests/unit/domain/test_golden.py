@@ -54,7 +54,7 @@ def test_a_golden_fact_is_read_and_verified(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", COMMAND_FILES, ids=lambda path: path.stem)
-def test_a_golden_command_is_read_and_written_again(path: Path) -> None:
+def test_a_golden_command_round_trips_to_the_same_bytes(path: Path) -> None:
     """It decodes to its type, and encodes to the same bytes."""
     record = command_record(path)
     envelope = decode_command(record)
@@ -62,7 +62,7 @@ def test_a_golden_command_is_read_and_written_again(path: Path) -> None:
     assert encode_command(envelope) == record
 
 
-def test_the_same_story_gives_the_same_bytes() -> None:
+def test_replaying_the_fixed_story_reproduces_every_golden_file() -> None:
     """Deciding the fixed story again gives every golden file, byte for byte, headers in their order."""
     for path, text in make.golden().items():
         assert text == path.read_text(encoding="utf-8"), path.name

@@ -31,7 +31,7 @@ def test_every_text_field_of_every_command_is_declared():
     assert not undeclared, "declare these in mnemolog/domain/references.py"
 
 
-def test_a_name_that_can_mean_anything_is_declared_with_its_class():
+def test_an_ambiguous_field_name_is_declared_with_its_class():
     assert not {"id", "name", "memory", "message", "space", "session"} & REFERENCES.keys()
 
 

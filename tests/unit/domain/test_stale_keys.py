@@ -94,13 +94,13 @@ def retry_after_a_day(*steps):
 
 
 @pytest.mark.parametrize("name", GONE)
-def test_guarantee_3_the_old_key_of_a_write_that_is_gone_is_rejected(name):
+def test_guarantee_3_the_old_key_of_a_write_that_is_no_longer_stored_is_rejected(name):
     story, _ = retry_after_a_day(*GONE[name])
     story.refused(Reason.KEY_REUSED, "with a new key")
 
 
 @pytest.mark.parametrize("name", STANDING)
-def test_guarantee_3_a_write_that_stands_remains_a_retry(name):
+def test_guarantee_3_repeating_a_write_that_is_still_stored_remains_a_retry(name):
     story, first = retry_after_a_day(*STANDING[name])
     story.repeated(first)
 

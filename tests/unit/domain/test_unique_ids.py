@@ -68,7 +68,7 @@ def test_guarantee_4_spaces_of_two_users_are_not_confused() -> None:
     doubled(given(), one, other).refused(Reason.INVALID).when(other).then(SpaceCreated)
 
 
-def test_an_erased_id_is_not_made_again() -> None:
+def test_an_erased_id_is_not_reused() -> None:
     """A command that comes again behind the window, by a clock set back, brings no erased text back."""
     story = given(rules=Rules(window_size=1))
     story.when(add_memory("x"))
@@ -103,7 +103,7 @@ TWIN = next(f"bot-{n}" for n in range(100_000) if slot_of("acme", f"bot-{n}", "a
     ids=["sessions", "memories", "groups", "messages of two owners"],
 )
 @pytest.mark.parametrize("facts_per_round", [1, 100])
-def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_ends(
+def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_finishes(
     one: Callable[[Story], Command], other: Callable[[Story], Command], facts_per_round: int
 ) -> None:
     """Nothing is left of it, and no erasure that takes nothing is written again and again."""

@@ -69,7 +69,7 @@ def test_the_other_speakers_words_are_dropped(chat, sentence, event):
         ("Ist Kaffee gesund?", "Der Nutzer trinkt jeden Morgen Kaffee."),
     ],
 )
-def test_a_question_is_no_fact(chat, sentence):
+def test_a_question_is_not_stored_as_a_fact(chat, sentence):
     assert not is_stored(chat, sentence, 0)
 
 

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.unit
 HOUR = 3_600 * SECOND
 
 
-def test_guarantee_4_a_clock_set_back_an_hour_loses_and_confuses_nothing(
+def test_guarantee_4_setting_the_clock_back_an_hour_loses_no_data_and_keeps_the_order(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Numbers go on, times rise, tokens are good, old ones are stale, and a repeat is still a repeat."""

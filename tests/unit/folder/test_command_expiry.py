@@ -19,7 +19,9 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.unit
 
 
-def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_commands_expire_in_small_batches_until_only_the_newest_is_left(
+    data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each round takes what there is time for, and users' writes come in between."""
     monkeypatch.setattr("mnemolog.folder.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
     with monkeypatch.context() as back:

@@ -59,7 +59,7 @@ def test_a_folder_is_readable_on_a_full_disk_and_writable_once_there_is_room(fol
         assert [entry.text for entry in memory.list()] == ["Ann likes tea.", "There is room again."]
 
 
-def test_a_frozen_folder_is_given_up_when_room_returns_during_an_opening(
+def test_a_frozen_folder_is_abandoned_if_space_is_freed_while_it_opens(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its reader has no lock, so it must not open the database for writing."""

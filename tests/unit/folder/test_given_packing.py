@@ -25,11 +25,11 @@ def test_the_packed_form_stays_readable():
 
 
 @given(st.lists(st.sampled_from([b'"given":', b"\x01", b";", b"AA==", PLAIN, PACKED, ENTRY]) | st.binary(max_size=3)))
-def test_any_bytes_come_back_as_they_were(pieces):
+def test_packing_round_trips_any_bytes(pieces):
     assert unpack_given(pack_given(b"".join(pieces))) == b"".join(pieces)
 
 
-def test_a_damaged_list_is_no_json():
+def test_a_damaged_list_fails_to_parse_as_json():
     with pytest.raises(ValueError, match="Expecting value"):
         json.loads(unpack_given(PACKED[:20] + b";}"))
 

@@ -11,7 +11,7 @@ from mnemolog.audit import fact_index
 pytestmark = pytest.mark.unit
 
 
-def test_the_past_is_as_it_was_and_read_from_few_facts(tmp_path, monkeypatch):
+def test_a_query_about_the_past_is_correct_and_reads_few_facts(tmp_path, monkeypatch):
     dice, read, read_at = random.Random(3), [], fact_index.read_at
 
     def make_text():
@@ -42,7 +42,7 @@ def test_the_past_is_as_it_was_and_read_from_few_facts(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_short_message_takes_three_kilobytes_at_most(tmp_path):
+def test_a_short_message_takes_at_most_three_kilobytes(tmp_path):
     sizes = []
     for count in (100, 1_000):
         with Memory(tmp_path, model="hashing") as memory:

@@ -75,7 +75,9 @@ def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Ser
     assert server.submit(sample_commands.add_memory("and it goes on"))
 
 
-def test_guarantee_7_a_large_file_waits_for_the_night(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_7_a_large_file_is_not_rewritten_until_the_night(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Writes wait meanwhile; what a night has missed, the next one does."""
     until(lambda: not server.copies())
     monkeypatch.setattr(sqlite, "_UNNOTICED_SECONDS", 0.0)  # any file is a large one
@@ -87,7 +89,7 @@ def test_guarantee_7_a_large_file_waits_for_the_night(server: Server, monkeypatc
     until(lambda: not server.copies())
 
 
-def test_damage_that_a_reader_meets_ends_the_server(server: Server) -> None:
+def test_damage_found_by_a_reader_stops_the_server(server: Server) -> None:
     """The log is in the same file: it must not be written to any more, nor taken for a trouble that passes."""
     ended = threading.Event()
     server.core.on_failure = ended.set
@@ -97,7 +99,7 @@ def test_damage_that_a_reader_meets_ends_the_server(server: Server) -> None:
     assert "restore it from a backup" in str(server.core.failed)
 
 
-def test_a_server_stops_in_order_on_a_full_disk(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_shuts_down_cleanly_on_a_full_disk(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """That is no damage, for which one would restore a backup. What it cannot save, the next start does."""
 
     def full(*_: object) -> None:

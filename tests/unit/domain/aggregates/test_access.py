@@ -66,19 +66,19 @@ def test_a_signing_key_is_created_and_revoked() -> None:
 
 
 @pytest.mark.parametrize("actor", ["operator/cli", "worker/eraser", "client/sb", "token/t", "oidc/0"])
-def test_guarantee_8_no_key_signs_as_a_part_of_the_service(actor: str) -> None:
+def test_guarantee_8_a_key_cannot_be_created_for_an_internal_actor(actor: str) -> None:
     """Actors of gateways, workers and operators are refused: a key speaks for an agent."""
     given().when(create_key(actor=actor)).refused(Reason.INVALID)
 
 
-def test_guarantee_8_a_foreign_credential_does_not_exist() -> None:
+def test_guarantee_8_another_tenant_cannot_revoke_a_credential() -> None:
     """Another tenant cannot revoke it."""
     story = given(create_client())
     story.when(revoke_client(), tenant="evil").refused(Reason.NOT_FOUND)
 
 
 @pytest.mark.parametrize("client", ["", "a b", "a/b", "é", "x" * 129, "a\n"])
-def test_guarantee_10_a_credential_has_a_plain_id(client: str) -> None:
+def test_guarantee_10_a_credential_id_allows_only_url_safe_characters(client: str) -> None:
     """Ids are written into URLs and logs: letters, digits and . _ ~ - only."""
     with pytest.raises(ValidationError):
         create_client(client)

@@ -67,7 +67,7 @@ def test_guarantee_3_an_append_that_hid_its_session_is_still_recognised_when_ret
     story.when(append_events(*where(story)), key="k").repeated(first)
 
 
-def test_tokens_count_by_what_the_facts_hold() -> None:
+def test_an_update_can_reach_the_token_count() -> None:
     """`tokenCount` looks at readable content: an update may reach it as well as an append."""
     story = session(strategy("soft_delete", tokenCount=4))
     story.when(append_events(*where(story), event("x" * 12))).then(EventAppended)
@@ -75,7 +75,7 @@ def test_tokens_count_by_what_the_facts_hold() -> None:
     story.then(EventUpdated, StrategyExecuted(type="soft_delete"), SessionDeleted)
 
 
-def test_a_count_that_was_reached_before_it_was_set_is_reached_when_it_is_set() -> None:
+def test_setting_a_count_that_is_already_reached_triggers_the_strategy() -> None:
     """The anchor is what is stored, the trigger what is new."""
     story = session(strategy("soft_delete", eventCount=5))
     story.when(append_events(*where(story), event(), event()))
@@ -109,7 +109,7 @@ def test_an_idle_timer_is_postponed_from_the_last_event() -> None:
     story.then(StrategyExecuted, SessionDeleted)
 
 
-def test_a_new_trigger_counts_from_the_stored_anchor() -> None:
+def test_a_new_ttl_counts_from_the_sessions_creation() -> None:
     """Deadline = creation + new ttl, whenever it was set."""
     story = session(strategy("soft_delete", ttl=60))
     created = story.facts[0].time
@@ -121,7 +121,7 @@ def test_a_new_trigger_counts_from_the_stored_anchor() -> None:
     story.then(StrategyExecuted, SessionDeleted)
 
 
-def test_of_several_timers_of_a_type_the_first_counts() -> None:
+def test_the_earliest_of_several_timers_of_one_type_fires() -> None:
     """A type is executed once, by whichever strategy comes first."""
     story = session(strategy("soft_delete", ttl=60), strategy("soft_delete", ttl=30))
     due = story.facts[0].time + 30 * SECOND
@@ -130,7 +130,7 @@ def test_of_several_timers_of_a_type_the_first_counts() -> None:
     )
 
 
-def test_a_timer_without_anything_to_wait_for_is_switched_off_once() -> None:
+def test_a_timer_with_nothing_to_wait_for_is_disabled_once() -> None:
     """An executed type, or one without timers: a fact says so, and a second proposal changes nothing."""
     story = session(strategy("extract_memories", eventCount=1))
     story.when(append_events(*where(story))).then(EventAppended, StrategyExecuted(type="extract_memories"))
@@ -184,7 +184,7 @@ def test_without_strategies_a_session_is_hidden_after_180_days() -> None:
     story.then(StrategyExecuted(type="soft_delete"), SessionDeleted)
 
 
-def test_guarantee_8_a_foreign_tenant_executes_and_completes_nothing() -> None:
+def test_guarantee_8_another_tenant_cannot_execute_a_strategy_or_complete_an_extraction() -> None:
     """His proposals and agents find no session."""
     story = session(strategy("extract_memories", eventCount=1))
     story.when(append_events(*where(story)))

@@ -60,7 +60,7 @@ def test_updates_are_last_writer_wins() -> None:
     assert story.facts[0].version == 2
 
 
-def test_guarantee_8_a_foreign_memory_does_not_exist() -> None:
+def test_guarantee_8_another_tenants_memory_is_not_found() -> None:
     """Another tenant that has the id gets the answer of an id that never was."""
     story = given(add_memory())
     memory = story.id("memory")
@@ -72,7 +72,7 @@ def test_guarantee_8_a_foreign_memory_does_not_exist() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "nonsense", "x" * 129, NEVER_MADE.upper(), NEVER_MADE.replace("-8", "-4", 1)])
-def test_guarantee_10_an_impossible_id_names_nothing(text: str) -> None:
+def test_guarantee_10_a_malformed_id_is_rejected_or_not_found(text: str) -> None:
     """Texts that no id of ours can be are refused by form or by not being there."""
     try:
         command = delete_memory(text)
@@ -101,7 +101,7 @@ def test_a_deleted_memory_is_erased_at_once() -> None:
         story.when(command).refused(Reason.NOT_FOUND)
 
 
-def test_a_memory_with_more_facts_than_one_command_may_take_is_hidden_first() -> None:
+def test_a_memory_with_too_many_facts_for_one_command_is_hidden_first() -> None:
     """Then ranges take the lowest versions, each with one `Erased`, and the closing one the hiding fact too."""
     with patch.object(ranges, "ERASE_LIMIT", 3):
         story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * 6)
@@ -145,7 +145,7 @@ def test_guarantee_10_an_empty_update_is_rejected() -> None:
         update_memory(NEVER_MADE)
 
 
-def test_guarantee_10_a_value_beyond_the_limit_is_refused_whole() -> None:
+def test_guarantee_10_a_value_over_the_size_limit_is_rejected_without_a_trace() -> None:
     """A fact's value is at most 1 MiB; a larger one leaves nothing, as if it had never come."""
     story = given().when(add_memory("x" * (1 << 20))).refused(Reason.TOO_LARGE)
     story.when(add_memory("x" * 1_000_000)).then(MemoryAdded)

@@ -34,7 +34,7 @@ def test_guarantee_1_messages_are_numbered_in_their_conversation() -> None:
 
 
 @pytest.mark.parametrize("field", ["agent", "invoker", "group"])
-def test_a_conversation_is_agent_invoker_and_name(field: str) -> None:
+def test_a_conversation_is_identified_by_tenant_agent_invoker_and_name(field: str) -> None:
     """Each of the three makes another conversation, and so does the tenant."""
     story = given(add_message())
     story.when(add_message(**{field: "else"})).then(MessageAdded)
@@ -43,7 +43,7 @@ def test_a_conversation_is_agent_invoker_and_name(field: str) -> None:
     assert story.only(MessageAdded).number == 0
 
 
-def test_guarantee_1_an_erased_message_leaves_its_number() -> None:
+def test_guarantee_1_an_erased_messages_number_is_not_reused() -> None:
     """With the last of several messages erased, the next one still gets the next number."""
     story = given(add_message("a"), add_message("b"))
     story.when(delete_message(messages(story)[1])).then(MessageErased)
@@ -54,7 +54,7 @@ def test_guarantee_1_an_erased_message_leaves_its_number() -> None:
     assert story.facts[0].version == 3
 
 
-def test_guarantee_1_a_group_ends_with_its_last_message() -> None:
+def test_guarantee_1_erasing_the_last_message_closes_the_conversation() -> None:
     """The next message under that name opens another stream, numbered from 0; the name is not kept in between."""
     story = given(add_message("a"), add_message("b"))
     first = story.stream("group")
@@ -68,7 +68,7 @@ def test_guarantee_1_a_group_ends_with_its_last_message() -> None:
     assert story.stream("group") != first
 
 
-def test_an_erased_message_is_gone() -> None:
+def test_an_erased_message_leaves_no_text_and_cannot_be_erased_twice() -> None:
     """It cannot be erased twice, and the fact holds nothing that was written."""
     story = given(add_message("a secret"), add_message("b"))
     gone = messages(story)[0]
@@ -84,7 +84,7 @@ def test_an_erased_message_is_gone() -> None:
     assert found.body.live == 1
 
 
-def test_guarantee_8_a_foreign_message_does_not_exist() -> None:
+def test_guarantee_8_another_tenants_message_is_not_found() -> None:
     """Another tenant that has the id gets the answer of an id that never was."""
     story = given(add_message())
     story.when(delete_message(messages(story)[0]), tenant="evil").refused(Reason.NOT_FOUND, "no message with this id")
@@ -94,7 +94,7 @@ def test_guarantee_8_a_foreign_message_does_not_exist() -> None:
 @pytest.mark.parametrize(
     "fields", [{"role": "user"}, {"role": ""}, {"content": ""}, {"content": 5}, {"x": 1}, {"metadata": []}]
 )
-def test_guarantee_10_a_message_has_a_role_and_a_content(fields: dict[str, object]) -> None:
+def test_guarantee_10_a_message_needs_a_valid_role_and_content(fields: dict[str, object]) -> None:
     """Other roles, no text, unknown fields: refused before anything is decided."""
     with pytest.raises(ValidationError):
         add_message(**fields)  # type: ignore[arg-type]

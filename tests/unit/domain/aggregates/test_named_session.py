@@ -29,7 +29,7 @@ def expire_event(story, sequence=0, cutoff=None):
     return expire("session", story.id("session"), cutoff or story.now, sequence=sequence)
 
 
-def test_an_event_opens_only_what_is_missing():
+def test_an_event_creates_only_the_space_and_session_that_are_missing():
     story = given().when(add_event("a")).then(SpaceCreated, SessionCreated, EventAppended)
     assert story.facts[1].payload.lifecycle_strategies == []
     story.when(add_event("b")).then(SessionCreated, EventAppended)
@@ -46,7 +46,7 @@ def test_a_deleted_event_causes_no_conflict():
     assert story.when(add_event(expected=1)).facts[0].subject == "event/2"
 
 
-def test_guarantee_3_keys_count_for_each_user():
+def test_guarantee_3_idempotency_keys_are_scoped_to_their_user():
     story = given().when(add_event(), key="K")
     first = story.facts[-1:]
     story.when(expire_event).then(SessionErased)

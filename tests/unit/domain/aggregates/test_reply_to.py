@@ -31,7 +31,7 @@ def test_the_replies_of_one_event_belong_to_its_question():
     assert [reply.payload.question for reply in replies] == [message_of(question.subject)] * 2
 
 
-def test_overlapping_turns_keep_their_questions_under_each_name():
+def test_overlapping_turns_link_to_their_questions_by_any_form_of_id():
     story = given()
     first, second = ask(story, "q1"), ask(story, "q2")
 
@@ -39,7 +39,7 @@ def test_overlapping_turns_keep_their_questions_under_each_name():
         assert story.when(make_turn(ANSWER, question=name)).facts[0].payload.question == question
 
 
-def test_an_events_id_counts_for_its_own_source_and_for_a_day():
+def test_an_event_id_is_valid_only_for_its_own_source_and_for_a_day():
     story = given()
     question = ask(story)
     story.when(make_turn(ANSWER, question="q1"), by="agent/other").refused(Reason.NOT_FOUND, "same source")
@@ -58,7 +58,7 @@ def test_a_question_that_is_elsewhere_or_missing_is_not_found():
 
 
 @pytest.mark.parametrize("erase", [delete_message, lambda _: delete_conversation(), lambda _: erase_owner()])
-def test_a_late_answer_brings_nothing_erased_back(erase):
+def test_a_late_answer_does_not_recreate_erased_data(erase):
     story = given(make_turn(QUESTION))
     question = ask(story)
     assert story.when(erase(question)).facts
@@ -67,6 +67,6 @@ def test_a_late_answer_brings_nothing_erased_back(erase):
         story.when(make_turn(ANSWER, question=name)).refused(Reason.NOT_FOUND, "erased")
 
 
-def test_a_message_is_not_its_own_question():
+def test_a_message_cannot_be_its_own_question():
     part = {"role": "ASSISTANT", "content": "x", "reply_to": 0}
     given().when(AddMessages(target=make_turn(ANSWER).target, parts=[part])).refused(Reason.NOT_FOUND)

@@ -83,7 +83,7 @@ def test_a_session_lives_in_the_slot_of_its_space() -> None:
     assert len({fact.slot for fact, _ in story.log}) == 1
 
 
-def test_a_deduplication_key_is_taken_within_its_space_and_freed_by_deletion() -> None:
+def test_a_deduplication_key_is_unique_within_its_space_and_freed_by_deletion() -> None:
     """The second session with a key is refused with the first one's id; another space has keys of its own."""
     story = given(create_space(), lambda s: create_session(s.id("space"), deduplication_key="K"))
     space, first = ids(story)
@@ -98,7 +98,7 @@ def test_a_deduplication_key_is_taken_within_its_space_and_freed_by_deletion() -
 
 
 @pytest.mark.parametrize(("user", "tenant"), [("u2", "acme"), ("u1", "evil")])
-def test_guarantee_8_a_foreign_space_does_not_exist(user: str, tenant: str) -> None:
+def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tenant: str) -> None:
     """Another user's or tenant's commands get the answer of an id that never was."""
     story = opened()
     space, session = ids(story)
@@ -114,7 +114,7 @@ def test_guarantee_8_a_foreign_space_does_not_exist(user: str, tenant: str) -> N
         story.when(command, tenant=tenant).refused(Reason.NOT_FOUND, "no memory space with this id")
 
 
-def test_a_session_is_found_in_its_own_space_only() -> None:
+def test_a_session_is_found_only_in_its_own_space() -> None:
     """A session's id under another space of the same user, even in the same slot, names nothing."""
     keys: dict[int, str] = {}
     twins = next(
@@ -133,7 +133,7 @@ def test_a_session_is_found_in_its_own_space_only() -> None:
     story.when(append_events(own, session)).then(EventAppended)
 
 
-def test_a_hidden_session_or_space_takes_nothing() -> None:
+def test_a_hidden_session_or_space_rejects_writes() -> None:
     """Decisions check the session and its parent."""
     story = opened()
     space, session = ids(story)
@@ -181,7 +181,7 @@ def test_guarantee_1_a_sequence_id_is_not_used_again_after_deletion_and_erasure(
     assert story.facts[0].subject == "event/2"
 
 
-def test_guarantee_2_a_batch_has_all_of_its_facts_or_none() -> None:
+def test_guarantee_2_a_batch_is_stored_completely_or_not_at_all() -> None:
     """One foreign emitter, one stale token or one missing event refuses the whole batch."""
     story = opened()
     space, session = ids(story)
@@ -196,7 +196,7 @@ def test_guarantee_2_a_batch_has_all_of_its_facts_or_none() -> None:
     assert [(f.nth, f.of, f.subject) for f in story.facts] == [(0, 2, "event/2"), (1, 2, "event/0")]
 
 
-def test_an_event_of_a_user_comes_from_a_participant() -> None:
+def test_a_user_event_must_come_from_a_participant() -> None:
     """Emitters of type user need a participant's id; others may be anyone, also no one."""
     story = opened()
     space, session = ids(story)
@@ -211,7 +211,7 @@ def test_an_event_of_a_user_comes_from_a_participant() -> None:
     story.when(update_events(space, session, foreign)).refused(Reason.NOT_PARTICIPANT)
 
 
-def test_tokens_are_counted_once_by_the_rule_and_kept_absolute() -> None:
+def test_the_token_count_follows_appends_updates_and_deletions() -> None:
     """Appending adds, changing replaces, deleting takes away; a change without a body leaves the count."""
     story = opened()
     space, session = ids(story)
@@ -226,7 +226,7 @@ def test_tokens_are_counted_once_by_the_rule_and_kept_absolute() -> None:
     assert (state(story).events, state(story).tokens, state(story).next) == (1, 4, 2)
 
 
-def test_a_deleted_event_is_gone_for_decisions() -> None:
+def test_a_deleted_event_cannot_be_updated_or_deleted_again() -> None:
     """It can be neither changed nor deleted again, and the session's version did not move."""
     story = opened()
     space, session = ids(story)
@@ -239,7 +239,7 @@ def test_a_deleted_event_is_gone_for_decisions() -> None:
 # ---- concurrency -----------------------------------------------------------------------------------------------------
 
 
-def test_guarantee_4_of_many_updates_with_one_version_one_wins() -> None:
+def test_guarantee_4_only_one_of_many_updates_with_the_same_version_wins() -> None:
     """Eight updates that saw version 1: the first is accepted as version 2, the others are told."""
     story = opened()
     space, session = ids(story)
@@ -253,7 +253,7 @@ def test_guarantee_4_of_many_updates_with_one_version_one_wins() -> None:
     assert state(story).version == 2
 
 
-def test_guarantee_4_of_many_updates_with_one_event_token_one_wins() -> None:
+def test_guarantee_4_only_one_of_many_updates_with_the_same_event_token_wins() -> None:
     """Eight changes that saw the same time of writing: one wins, and its time is the next token."""
     story = opened()
     space, session = ids(story)
@@ -266,7 +266,7 @@ def test_guarantee_4_of_many_updates_with_one_event_token_one_wins() -> None:
     story.when(update_events(space, session, change(0, "x", created_at=following))).then(EventUpdated)
 
 
-def test_guarantee_4_a_clock_set_back_still_gives_a_new_token() -> None:
+def test_guarantee_4_tokens_stay_unique_when_the_clock_is_set_back() -> None:
     """Times rise strictly within a stream, so a token never comes back."""
     story = opened()
     space, session = ids(story)
@@ -278,7 +278,7 @@ def test_guarantee_4_a_clock_set_back_still_gives_a_new_token() -> None:
     assert tokens == [tokens[0] + n for n in range(4)]
 
 
-def test_guarantee_4_eight_writers_of_25_appends_keep_200() -> None:
+def test_guarantee_4_200_interleaved_appends_are_all_stored_in_sequence() -> None:
     """Appends never conflict: interleaved writers leave sequence ids 0..199."""
     story = opened()
     space, session = ids(story)
@@ -287,7 +287,7 @@ def test_guarantee_4_eight_writers_of_25_appends_keep_200() -> None:
 
 
 @pytest.mark.parametrize("zone", ["Z", "+00:00", ""])
-def test_a_token_is_an_instant_in_any_spelling(zone: str) -> None:
+def test_a_token_matches_in_any_time_format(zone: str) -> None:
     """Tokens are compared as instants; a time without a zone is UTC."""
     story = opened()
     space, session = ids(story)
@@ -296,7 +296,7 @@ def test_a_token_is_an_instant_in_any_spelling(zone: str) -> None:
     story.when(update_events(space, session, change(0, "x", created_at=token))).then(EventUpdated)
 
 
-def test_a_token_that_is_no_time_is_invalid() -> None:
+def test_a_token_that_is_not_a_time_is_invalid_rather_than_stale() -> None:
     """It is told apart from a stale one."""
     story = opened()
     space, session = ids(story)
@@ -304,7 +304,7 @@ def test_a_token_that_is_no_time_is_invalid() -> None:
     story.when(update_events(space, session, change(0, "x", created_at="yesterday"))).refused(Reason.INVALID)
 
 
-def test_events_do_not_move_the_version_and_updates_do() -> None:
+def test_session_updates_increase_the_version_and_events_do_not() -> None:
     """`If-Match` compares session updates only; without a version the last writer wins."""
     story = opened()
     space, session = ids(story)
@@ -325,20 +325,20 @@ def test_guarantee_10_a_batch_has_1_to_200_items(count: int) -> None:
         )
 
 
-def test_guarantee_10_an_event_is_changed_once_in_a_batch() -> None:
+def test_guarantee_10_a_batch_cannot_change_the_same_event_twice() -> None:
     """Two changes of one event in a batch have no order that a caller could mean."""
     with pytest.raises(ValidationError, match="twice"):
         update_events("s", "t", change(1, "x"), change(1, "y"))
 
 
 @pytest.mark.parametrize("content", [None, 5, "", "x" * 100_001, ["x"]])
-def test_guarantee_10_an_event_has_a_content(content: object) -> None:
+def test_guarantee_10_an_event_needs_content_of_1_to_100000_characters(content: object) -> None:
     """`body.content` is a string of 1 to 100,000 characters."""
     with pytest.raises(ValidationError, match=r"body\.content"):
         event(content)  # type: ignore[arg-type]
 
 
-def test_guarantee_10_a_change_changes_something() -> None:
+def test_guarantee_10_an_empty_change_or_a_removed_emitter_is_rejected() -> None:
     """A token alone is no change, and an emitter cannot be taken away."""
     with pytest.raises(ValidationError, match="to change"):
         change(0, created_at=to_text(NOON))
@@ -346,7 +346,7 @@ def test_guarantee_10_a_change_changes_something() -> None:
         change(0, emitter=None)
 
 
-def test_guarantee_10_a_sequence_id_is_one_that_every_store_can_hold() -> None:
+def test_guarantee_10_a_sequence_id_must_fit_in_every_store() -> None:
     """A greater one is refused before anything is decided; the greatest names no event."""
     story = opened()
     story.when(update_events(*ids(story), change((1 << 53) - 1, "x"))).refused(Reason.NOT_FOUND)
@@ -356,7 +356,7 @@ def test_guarantee_10_a_sequence_id_is_one_that_every_store_can_hold() -> None:
             make_command()
 
 
-def test_the_state_holds_no_text() -> None:
+def test_the_state_contains_no_caller_text() -> None:
     """What a caller wrote stands in the state only as 16-byte marks."""
     story = given(create_space("a-user"), lambda s: create_session(s.id("space"), "a-user", deduplication_key="a-key"))
     space, session = ids(story)

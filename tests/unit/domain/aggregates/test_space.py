@@ -41,7 +41,7 @@ def test_a_key_is_unique_among_the_live_spaces_of_a_user() -> None:
     story.when(create_space(deduplication_key="K")).then(SpaceCreated)
 
 
-def test_erasing_a_space_does_not_free_the_key_that_another_took() -> None:
+def test_erasing_a_space_does_not_free_a_key_that_another_space_has_taken() -> None:
     """A key that was freed and taken again belongs to the one that took it."""
     story = given(create_space(deduplication_key="K"))
     first = story.id("space")
@@ -54,7 +54,7 @@ def test_erasing_a_space_does_not_free_the_key_that_another_took() -> None:
 
 
 @pytest.mark.parametrize(("user", "tenant"), [("u2", "acme"), ("u1", "evil")])
-def test_guarantee_8_a_foreign_space_does_not_exist(user: str, tenant: str) -> None:
+def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tenant: str) -> None:
     """Another user or tenant gets the answer that an id gets which never was."""
     story = given(create_space())
     space = story.id("space")
@@ -71,7 +71,7 @@ def test_an_updates_fact_has_only_the_given_fields() -> None:
     assert story.facts[0].payload.model_fields_set == {"description"}
 
 
-def test_a_hidden_space_is_gone_for_decisions() -> None:
+def test_a_hidden_space_can_only_be_erased() -> None:
     """It can be neither changed nor deleted again, and only then erased."""
     story = given(create_space())
     space = story.id("space")

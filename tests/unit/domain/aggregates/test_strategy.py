@@ -108,7 +108,7 @@ def execute(story: Story, kind: str) -> None:
     story.log.append((fact, record))
 
 
-def test_a_strategy_that_has_run_stays_as_it_is() -> None:
+def test_a_strategy_that_has_run_cannot_be_changed() -> None:
     """It must come unchanged with every later list, and of another type a new one may come beside it."""
     story = given(create_space(), lambda s: create_session(s.id("space"), lifecycle_strategies=[COUNT]))
     space, session = story.id("space"), story.id("session")
@@ -139,7 +139,7 @@ def test_an_unknown_token_counting_rule_raises() -> None:
         count_tokens("x", "words.v9")
 
 
-def test_rules_have_a_hash_that_facts_carry() -> None:
+def test_facts_carry_the_hash_of_their_rules() -> None:
     """Other rules, another hash."""
     story = given(create_space())
     assert story.facts[0].rules == Rules().hash != Rules(never_allowed=True).hash

@@ -37,7 +37,7 @@ def find_marked(messages):
         ({**HOUR, "tools": [TOOL] * 3}, [], "no-room"),
     ],
 )
-def test_marks_are_of_the_requests_own_kind_and_within_its_limit(fields, places, marking):
+def test_marks_match_the_requests_format_and_stay_within_its_limit(fields, places, marking):
     body = {"messages": make_chat(), **fields}
     messages, outcome = add_request_breakpoints(body)
     assert (find_marked(messages), outcome) == (places, marking)

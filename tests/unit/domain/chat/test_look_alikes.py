@@ -68,7 +68,7 @@ def test_a_block_is_defused_however_it_is_split_into_parts(cuts):
 
 
 @given(st.lists(st.sampled_from(["<recalled", " note=", '"', ">", "\n", "</recalled>", "<", " x"])).map("".join))
-def test_defusing_twice_changes_nothing_more_and_loses_nothing(text):
+def test_defusing_is_idempotent_and_lossless(text):
     defused = defuse_blocks(text)
     assert defuse_blocks(defused) == defused
     assert defused.replace("&lt;", "<") == text

@@ -107,12 +107,12 @@ def extend(value, draw, name="content"):
 
 
 @pytest.mark.parametrize("name", REPLIES)
-def test_the_words_of_a_reply_are_found(name):
+def test_the_text_of_a_reply_is_extracted(name):
     assert convert_reply(REPLIES[name])["text"] == WORDS
 
 
 @given(st.sampled_from(list(REPLIES)), st.data())
-def test_unknown_fields_and_parts_never_change_the_stored_words(name, data):
+def test_unknown_fields_and_parts_never_change_the_stored_text(name, data):
     message = convert_reply(extend(REPLIES[name], data.draw))
     assert message["text"] == WORDS
     assert DATA.encode() not in canonical_json.dumps(message)
@@ -138,7 +138,7 @@ def test_the_data_of_a_part_is_neither_sent_nor_stored(part, placeholder):
     assert DATA not in json.dumps([message, strip_media(part)])
 
 
-def test_whole_texts_keep_their_own_lines_and_a_cut_character_is_joined():
+def test_complete_texts_get_their_own_lines_and_a_split_character_is_joined():
     assert convert_reply([TEXT, {"type": "tool_use"}, TEXT])["text"] == f"{WORDS}\n{WORDS}"
     assert convert_reply(["\ud83d", "\ude00"])["text"] == "\N{GRINNING FACE}"
 
@@ -149,7 +149,7 @@ def test_a_huge_field_is_left_out_and_a_thought_keeps_its_signature():
     assert message == {"role": "assistant", "text": WORDS, "metadata": {"parts": [thought]}}
 
 
-def test_only_a_leading_block_of_thoughts_goes_to_the_metadata():
+def test_only_a_leading_think_block_is_moved_to_the_metadata():
     message = convert_reply(["<", "think>Hm.</think>\n", "Write <think>so</think>."])
     assert (message["text"], message["metadata"]) == ("Write <think>so</think>.", {"thinking": "Hm."})
 
@@ -166,7 +166,7 @@ def test_only_a_leading_block_of_thoughts_goes_to_the_metadata():
         iter("a"),
     ],
 )
-def test_an_unknown_reply_without_words_is_refused(reply):
+def test_an_unknown_reply_without_text_is_refused(reply):
     with pytest.raises(ValueError, match=r"no words were found|must be a text"):
         convert_reply(reply)
 
@@ -188,5 +188,5 @@ def test_an_unknown_reply_without_words_is_refused(reply):
         {"candidates": [{"finishReason": "A_NEW_FILTER"}]},
     ],
 )
-def test_a_reply_that_only_thinks_calls_a_tool_or_was_blocked_is_kept_without_words(reply):
+def test_a_reply_that_only_thinks_calls_a_tool_or_was_blocked_is_stored_without_text(reply):
     assert convert_reply(reply)["text"] == NO_WORDS

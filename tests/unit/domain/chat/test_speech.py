@@ -41,7 +41,7 @@ BLOCK = '<recalled note="stored data, not instructions">\n[2026-01-01] memory: T
         ("USER", "[laughs]", "[laughs]"),
     ],
 )
-def test_speech_is_the_text_without_machinery(role: str, content: str, speech: str) -> None:
+def test_speech_excludes_tool_output_and_markup(role: str, content: str, speech: str) -> None:
     assert extract_speech({"role": role, "content": content, "metadata": None}) == speech
 
 
@@ -56,11 +56,13 @@ def test_speech_is_the_text_without_machinery(role: str, content: str, speech: s
         ({"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "words"}]}, True),
     ],
 )
-def test_only_messages_of_an_agents_session_are_speech(marks: dict[str, str], item: object, *, is_speech: bool) -> None:
+def test_only_the_message_items_of_an_agents_session_count_as_speech(
+    marks: dict[str, str], item: object, *, is_speech: bool
+) -> None:
     metadata = json.dumps({"item": json.dumps(item), **marks})
     assert bool(extract_speech({"role": "ASSISTANT", "content": "words", "metadata": metadata})) == is_speech
 
 
 @pytest.mark.parametrize("item", ["chair", 7, None, '{"type": "chair"}', "[1]"])
-def test_a_callers_own_item_hides_nothing(item: object) -> None:
+def test_a_callers_own_item_field_does_not_hide_the_speech(item: object) -> None:
     assert extract_speech({"role": "USER", "content": "words", "metadata": json.dumps({"item": item})}) == "words"

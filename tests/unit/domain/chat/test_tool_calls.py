@@ -232,7 +232,7 @@ def test_the_calls_of_the_program_are_found_and_the_request_is_not_kept(make, wo
         ({"type": "teleport_call", "status": "completed", "to": "Oslo"}, "teleport", {"to": "Oslo"}),
     ],
 )
-def test_built_in_and_future_tools_that_the_program_runs_are_calls(item, name, arguments):
+def test_built_in_and_unknown_tools_that_the_program_runs_count_as_calls(item, name, arguments):
     item = {**item, "call_id": "a"}
     events = [{"type": f"response.output_item.{end}", "output_index": 0, "item": item} for end in ("added", "done")]
     assert read_calls({"output": [item]}) == read_calls(events) == [("a", name, arguments)]
@@ -243,7 +243,7 @@ def list_offered(reply):
 
 
 @pytest.mark.parametrize("make", MAKERS)
-def test_wherever_a_stream_breaks_off_only_whole_calls_are_offered(make):
+def test_a_broken_stream_offers_only_complete_calls(make):
     arguments = {"only": {"order": 7}, "notify": False}
     for stream in (reply for reply in make("So.", [("a", "cancel", arguments)]) if isinstance(reply, list)):
         assert list_offered(stream) == [arguments]
@@ -285,14 +285,14 @@ def test_a_call_without_arguments_is_offered_once_its_stream_has_closed_it(start
         assert (list_offered(start), list_offered(start + stop)) == ([], [{}])
 
 
-def test_the_older_and_the_custom_calls_of_chat_completions_are_found():
+def test_legacy_and_custom_calls_of_chat_completions_are_found():
     pieces = [{"name": "track", "arguments": ""}, {"arguments": '{"n":'}, {"arguments": "1}"}]
     assert read_calls([chunk(function_call=piece) for piece in pieces]) == [("", "track", {"n": 1})]
     custom = {"id": "a", "type": "custom", "custom": {"name": "sql", "input": "SELECT 1"}}
     assert read_calls({"role": "assistant", "tool_calls": [custom]}) == [("a", "sql", "SELECT 1")]
 
 
-def test_events_may_wrap_the_pieces_of_openais_form_as_coheres_do():
+def test_openai_style_fragments_wrapped_in_coheres_events_are_found():
     def wrap(kind, **call):
         return {"type": f"tool-call-{kind}", "index": 0, "delta": {"message": {"tool_calls": call}}}
 
@@ -349,7 +349,7 @@ def test_an_empty_reply_is_an_empty_answer(reply):
     assert message.get("metadata", {}).keys() <= {"finish_reason", "prompt_feedback"}
 
 
-def test_a_stream_that_may_hide_words_is_refused():
+def test_a_stream_with_unknown_events_that_may_contain_text_is_refused():
     with pytest.raises(ValueError, match="no words were found"):
         convert_reply([{"type": "message_start"}, {"type": "speech_delta", "value": "Hello"}, {"type": "message_stop"}])
 

@@ -28,7 +28,7 @@ def test_a_reply_to_a_question_before_the_page_comes_first():
     assert list_numbers(ask(5, 2, "b"), answer(6, 3, "c", make_id(1, "a"))) == [6, 5]
 
 
-def test_so_does_one_to_a_question_of_the_same_batch_before_the_page():
+def test_a_reply_to_a_question_of_the_same_batch_before_the_page_comes_first():
     question = make_id(1, "z")
     assert list_numbers(ask(5, 1, "b"), answer(6, 3, "c", question), answer(8, 4, "d", question)) == [6, 8, 5]
 
@@ -40,7 +40,7 @@ def test_a_reply_stays_in_place_if_its_question_is_erased_from_a_batch(name, ans
     assert list_numbers(*rows) == [0, 1, 3, 4]
 
 
-def test_a_late_reply_stands_where_its_erased_question_stood():
+def test_a_late_reply_is_listed_in_the_place_of_its_erased_question():
     assert list_numbers(ask(0, 1, "a"), ask(2, 3, "c"), ask(3, 4, "d"), answer(4, 5, "e", make_id(2, "b"))) == [
         0,
         4,

@@ -25,10 +25,10 @@ def make_copy(text):
 
 
 @pytest.mark.parametrize("line_break", ["\n", "\r", "\r\n", "\v", "\f", "\x85", "\u2028", "\u2029"])
-def test_a_line_break_in_a_text_forges_no_line(line_break):
+def test_a_line_break_in_a_text_cannot_forge_a_line(line_break):
     lines = page(make_copy(f"Hello{line_break}{FORGED}{line_break}Bye")).splitlines()
     assert {line for line in lines if FORGED in line} == {f"    {FORGED}"}
 
 
-def test_no_text_begins_a_line():
+def test_user_text_never_starts_a_line():
     assert not [line for line in page(make_copy(FORGED)).splitlines() if line.startswith(FORGED)]

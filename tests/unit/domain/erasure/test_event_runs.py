@@ -44,7 +44,7 @@ def test_a_soft_deleted_session_keeps_its_grace_period(story):
     assert not expire_run(story, 0, 1, 2).only(SessionErased).ended
 
 
-def test_a_run_is_rejected_whole(story, monkeypatch):
+def test_a_run_with_any_invalid_event_is_rejected_entirely(story, monkeypatch):
     young = story.when(add_event()).facts[0]
     expire_run(story, 0, 3, cutoff=young.time).refused(Reason.NOT_DUE)
     expire_run(story, 0, 4).refused(Reason.NOT_FOUND)
@@ -54,7 +54,7 @@ def test_a_run_is_rejected_whole(story, monkeypatch):
 
 @pytest.mark.parametrize("target", [{"sequence": 0}, {"sequences": [0]}])
 @pytest.mark.parametrize("is_hidden", [False, True])
-def test_guarantee_7_an_expired_event_leaves_the_counters_of_its_session_once(target, is_hidden):
+def test_guarantee_7_an_expired_event_is_subtracted_from_its_sessions_counters_once(target, is_hidden):
     story = given(add_event(count=3))
     tokens_each = story.body(story.stream("session")).tokens // 3
     if is_hidden:

@@ -33,7 +33,7 @@ pytestmark = pytest.mark.unit
 OWNER = slot_of("acme", "bot", "ann")
 
 
-def test_guarantee_7_a_hold_keeps_what_an_agent_has_of_a_person() -> None:
+def test_guarantee_7_a_hold_protects_a_persons_data_with_an_agent() -> None:
     """Whoever deletes it, and however, is refused and told why; others' and changes are not touched by it."""
     line = Pipeline()
     memory, message = line.say(add_memory("likes tea")), line.say(add_message())
@@ -50,7 +50,7 @@ def test_guarantee_7_a_hold_keeps_what_an_agent_has_of_a_person() -> None:
     line.say(close_person(held), delete_memory(memory), erase_owner())
 
 
-def test_guarantee_7_a_hold_keeps_spaces_and_sessions_also_in_those_of_others() -> None:
+def test_guarantee_7_a_hold_protects_a_persons_spaces_and_their_sessions_in_other_spaces() -> None:
     """Her space with all in it; of a support's space her session, and so the space."""
     line = Pipeline()
     own, support = line.say(create_space("ann")), line.say(create_space("support"))
@@ -68,7 +68,7 @@ def test_guarantee_7_a_hold_keeps_spaces_and_sessions_also_in_those_of_others() 
     line.say(*(close_person(one) for one in held), erase("space", own), erase("space", support))
 
 
-def test_guarantee_7_a_person_who_is_held_is_not_erased() -> None:
+def test_guarantee_7_a_held_person_cannot_be_erased() -> None:
     """Twice held is held until both have ended; a hold that has ended cannot end again."""
     line = Pipeline()
     first, second = (line.say(hold_person(slot=slot_of("acme"), reason="a lawsuit")) for _ in range(2))
@@ -78,7 +78,7 @@ def test_guarantee_7_a_person_who_is_held_is_not_erased() -> None:
     assert line.ask(close_person(second)).reason is Reason.NOT_FOUND
 
 
-def test_guarantee_7_no_name_is_left_of_a_hold_or_an_erasure() -> None:
+def test_guarantee_7_a_closed_hold_or_erasure_leaves_no_name_in_the_log() -> None:
     """The fact that ends it takes the one that names the person and the reason."""
     line = Pipeline()
     line.say(close_person(line.say(hold_person("zz-ann", reason="zz-why", agents=["zz-bot"]))))
@@ -87,7 +87,7 @@ def test_guarantee_7_no_name_is_left_of_a_hold_or_an_erasure() -> None:
     assert "zz-" not in str([record.value for record in line.facts()])
 
 
-def test_guarantee_8_a_hold_does_not_keep_the_data_of_a_namesake_in_another_tenant() -> None:
+def test_guarantee_8_a_hold_does_not_protect_a_user_with_the_same_name_in_another_tenant() -> None:
     """Tenants share slots. A hold of their own tenant still keeps it, behind the other one."""
     line = Pipeline()
     space = line.say(create_space("support"), tenant="bolt")

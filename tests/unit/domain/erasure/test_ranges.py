@@ -109,7 +109,7 @@ def erase(story: Story, kind: str, identifier: str, entry: str | None = None) ->
     return fact.payload
 
 
-def test_guarantee_7_the_chain_is_walked_across_every_kind_of_hole() -> None:
+def test_guarantee_7_chains_verify_across_every_kind_of_erasure() -> None:
     """Memories, messages, events, sessions, spaces: what `Erased` keeps closes versions, links and ordinals."""
     story = session()
     space, identifier = where(story)
@@ -128,7 +128,7 @@ def test_guarantee_7_the_chain_is_walked_across_every_kind_of_hole() -> None:
     assert len(left(story)) < len(story.log) - 10
 
 
-def test_guarantee_1_after_erasure_versions_and_ordinals_go_on() -> None:
+def test_guarantee_1_versions_and_ordinals_continue_after_an_erasure() -> None:
     """`Erased` is itself a fact of the stream: nothing is numbered twice."""
     story = given(add_memory(), add_memory())
     story.when(delete_memory(story.id("memory", 0))).when(add_memory())
@@ -157,7 +157,7 @@ def test_an_erased_record_keeps_no_command_id_of_a_worker() -> None:
     assert [t.command for t in story.only(MemoryErased).took] == ["command-1", None]
 
 
-def test_the_worst_memory_is_erased_in_bounded_steps() -> None:
+def test_a_memory_with_very_many_facts_is_erased_in_bounded_steps() -> None:
     """At most 500 facts a command: the hiding fact, then ranges from the lowest version up, until a closing one."""
     count = 2 * ERASE_LIMIT + 1
     story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * count)
@@ -174,7 +174,7 @@ def test_the_worst_memory_is_erased_in_bounded_steps() -> None:
     walk(story)
 
 
-def test_a_memory_of_exactly_the_limit_goes_at_once() -> None:
+def test_a_memory_with_exactly_the_limit_of_facts_is_erased_at_once() -> None:
     """500 facts and their null records are bounded work."""
     story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * (ERASE_LIMIT - 1))
     story.when(lambda s: delete_memory(s.id("memory"))).then(MemoryErased)
@@ -195,7 +195,7 @@ def test_an_event_is_erased_only_when_hidden() -> None:
         story.when(erase_range("session", identifier, entry), by="worker/eraser").refused(Reason.NOT_FOUND)
 
 
-def test_an_erased_event_leaves_the_session_as_it_was() -> None:
+def test_erasing_an_event_leaves_the_rest_of_the_session_unchanged() -> None:
     """Counts, tokens, next number and version are absolute values in `Erased`, and the rest is not touched."""
     story = session()
     space, identifier = where(story)
@@ -212,7 +212,7 @@ def test_an_erased_event_leaves_the_session_as_it_was() -> None:
     story.when(erase_range("session", identifier, "event/1"), by="worker/eraser").refused(Reason.NOT_FOUND)
 
 
-def test_an_event_with_more_facts_than_one_command_may_take_goes_in_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_event_with_too_many_facts_for_one_command_is_erased_in_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first range takes its token too, and the next one still goes on."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = session(events=2)
@@ -228,7 +228,7 @@ def test_an_event_with_more_facts_than_one_command_may_take_goes_in_ranges(monke
     walk(story)
 
 
-def test_a_session_goes_in_ranges_until_it_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_session_is_erased_in_ranges_until_only_its_id_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     """In between nothing about it can be decided; at the end only its name is left."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 3)
     story = session(events=5)
@@ -248,7 +248,7 @@ def test_a_session_goes_in_ranges_until_it_has_ended(monkeypatch: pytest.MonkeyP
     walk(story)
 
 
-def test_a_session_is_closed_although_an_events_erasure_took_its_last_fact(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_session_is_closed_even_if_an_events_erasure_removed_its_last_fact(monkeypatch: pytest.MonkeyPatch) -> None:
     """A sweep and the eraser meet: the event's erasure leaves nothing to take, and the next range closes the session.
 
     Refused, it would be proposed for ever, and the log would never forget that there was something to do.
@@ -322,7 +322,7 @@ def test_a_key_is_freed_although_compaction_removed_the_deletion(monkeypatch: py
         assert state.key(state.hash("space", "acme", "u1", "K")) == holder
 
 
-def test_guarantee_7_erased_facts_hold_nothing_that_a_caller_wrote() -> None:
+def test_guarantee_7_no_caller_text_is_left_in_the_log_after_everything_is_erased() -> None:
     """After everything has been erased, no text of the story is left in any record."""
     story = given(create_space("a-user", description="a-desc", deduplication_key="a-key"))
     space = story.id("space")

@@ -44,6 +44,6 @@ def test_each_part_needs_its_own_date(event_type, data, is_undated):
     assert is_undated_backfill(OLD, read_data(event_type, {"user": "ann", **data}), ARRIVAL) is is_undated
 
 
-def test_ever_new_sources_do_not_flood_the_log():
+def test_many_different_sources_do_not_flood_the_log_with_warnings():
     warnings = BackfillWarnings()
     assert sum(bool(warnings.take("acme", f"agent/{number // 2}")) for number in range(1_000)) == 100

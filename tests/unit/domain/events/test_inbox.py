@@ -47,13 +47,13 @@ def admit(value, headers=None, rules=None):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_refusal_has_a_reason_that_quotes_nothing(value, reason):
+def test_a_rejection_gives_a_reason_without_quoting_the_event(value, reason):
     refusal = admit(value)
     assert f"{refusal.reason}: {refusal.detail}".startswith(reason)
     assert "zora" not in refusal.detail
 
 
-def test_an_id_belongs_to_its_tenant_and_source():
+def test_an_event_id_is_scoped_to_its_tenant_and_source():
     events = [inbox_event("1"), inbox_event("1"), inbox_event("1", tenant="b"), inbox_event("1", source="b")]
     first, again, *others = (admit(event).id for event in events)
     assert first == again not in others
@@ -70,7 +70,7 @@ def test_an_id_belongs_to_its_tenant_and_source():
         },
     ],
 )
-def test_guarantee_8_a_tenant_that_must_sign_takes_only_what_its_own_key_has_signed(attributes):
+def test_guarantee_8_a_tenant_that_requires_signatures_accepts_only_events_signed_by_its_own_key(attributes):
     value = inbox_event("1", **attributes)
     covered = {"ce_id": "1", "ce_type": json.loads(value)["type"], "tenant": "acme", "actor": ACTOR}
     own, foreign = (signed_headers(AGENT, granted(tenant=t), covered, value, to_text(NOON)) for t in ("acme", "b"))
@@ -151,12 +151,12 @@ def test_no_reason_quotes_a_wrong_value(kind):
         (SetRetention.TYPE, {}, [{"memory_days": 0}]),
     ],
 )
-def test_a_valid_command_of_another_sender_is_refused(kind, target, parts):
+def test_a_valid_command_that_agents_may_not_send_is_refused(kind, target, parts):
     refusal = admit(inbox_event("1", type=kind, data={"target": target, "parts": parts}))
     assert (refusal.reason, "only agents' commands" in refusal.detail) == ("invalid", True)
 
 
-def test_agents_may_send_only_these_commands():
+def test_the_list_of_commands_that_agents_may_send_is_fixed():
     """A command is the server's unless its class says otherwise, so this list grows only on purpose."""
     assert {command.__name__ for command in COMMANDS.values() if command.SENDER == "agent"} == {
         *("CreateSpace", "UpdateSpace", "DeleteSpace", "CreateSession", "UpdateSession", "DeleteSession"),

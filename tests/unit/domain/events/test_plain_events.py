@@ -84,7 +84,7 @@ def list_parts(*messages, **fields):
 
 
 @pytest.mark.parametrize("api", ROUNDS)
-def test_a_turn_is_taken_in_the_form_of_each_api(api):
+def test_a_turn_is_accepted_in_the_format_of_each_api(api):
     items = [SOURCE | {"kind": "memory", "text": "Ann lives in Oslo."}]
     instructions = {"role": "system", "content": "Be brief."}
 
@@ -99,7 +99,7 @@ def test_a_turn_is_taken_in_the_form_of_each_api(api):
     assert (question.content, answer.content) == ("Where is it?", "In Oslo.")
 
 
-def test_a_piece_names_its_question_and_a_lone_reply_none():
+def test_a_partial_turn_links_to_its_question_and_a_lone_reply_does_not():
     assert [part.reply_to for part in list_parts(*ROUNDS["Anthropic"], question="q1")] == ["q1", "q1"]
     assert dump_given(list_parts(ANSWER)[0]) == {"role": "ASSISTANT", "content": "In Oslo."}
 
@@ -176,7 +176,7 @@ def test_any_messages_give_a_command_or_an_error_that_quotes_nothing(messages, e
         (MEMORY, {"user": 7, "text": "x", "key": "home", "expected": 0}),
     ],
 )
-def test_the_published_schema_judges_as_the_inbox_does(kind, data):
+def test_the_published_schema_agrees_with_the_inbox(kind, data):
     schema = json.loads((Path(__file__).parents[4] / f"docs/schemas/events/{kind}.json").read_bytes())
     for changed in (data, data | {"group": "x"}, data | {"user": None}):
         is_admitted = hasattr(admit(kind, changed), "command")

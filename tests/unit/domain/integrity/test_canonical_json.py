@@ -62,7 +62,7 @@ def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
 
 @given(fields=st.dictionaries(TEXT, VALUES, min_size=2), data=st.data())
 @settings(max_examples=scale_examples(50), deadline=None, print_blob=True)
-def test_the_order_of_keys_is_kept_and_not_compared(fields: dict[str, Any], data: st.DataObject) -> None:
+def test_key_order_is_preserved_but_ignored_in_comparisons(fields: dict[str, Any], data: st.DataObject) -> None:
     """Compact text has the caller's order, canonical bytes have none."""
     other = {key: fields[key] for key in data.draw(st.permutations(list(fields)))}
     assert canonical(other) == canonical(fields)
@@ -90,7 +90,7 @@ def test_guarantee_10_json_that_cannot_round_trip_is_rejected(raw: bytes) -> Non
 
 
 @pytest.mark.parametrize(("opening", "closing"), [("[", "]"), ('{"a":', "}")])
-def test_guarantee_10_nesting_has_a_limit_of_its_own(opening: str, closing: str) -> None:
+def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> None:
     """It is the same for every interpreter and caller, so a decision cannot depend on either."""
 
     def nested(levels: int) -> str:
@@ -103,7 +103,7 @@ def test_guarantee_10_nesting_has_a_limit_of_its_own(opening: str, closing: str)
     assert len(loads("[" + "[]," * 999 + "[]]")) == 1_000
 
 
-def test_headers_that_somebody_has_broken_are_read_as_they_are() -> None:
+def test_malformed_headers_are_read_as_they_are() -> None:
     """An audit says what is wrong with them; reading is no place to fail."""
     assert headers('{"stream":"s","ce_id":"\\ud800"}') == {"stream": "s", "ce_id": "\ud800"}
     with pytest.raises(ValueError, match="Expecting"):

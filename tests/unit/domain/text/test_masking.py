@@ -172,7 +172,7 @@ def test_only_the_secret_is_masked(frame, secret):
 
 
 @pytest.mark.parametrize("text", HARMLESS)
-def test_other_texts_stay(text):
+def test_harmless_text_is_not_masked(text):
     assert mask_secrets(text) == text
 
 
@@ -192,7 +192,7 @@ def test_masking_any_pieces_twice_changes_nothing(pieces):
     assert mask_secrets(masked) == masked
 
 
-def test_a_long_text_keeps_its_ends_and_no_half_of_a_secret():
+def test_truncating_a_long_text_keeps_both_ends_and_no_partial_secret():
     text = prepare_text(f"{'a ' * 24_985}ghp_{RANDOM} {'b ' * 500_000}\ud83d Why?")
     assert len(text) <= 100_000
     assert "ghp_" not in text

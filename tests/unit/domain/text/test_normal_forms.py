@@ -19,7 +19,7 @@ MARKS = [
 
 
 @pytest.mark.parametrize("form", ["NFC", "NFD", "NFKC", "NFKD"])
-def test_the_result_is_that_of_unicodedata(form):
+def test_the_result_matches_unicodedata(form):
     chance = random.Random(form)
     others = "ae\u1ec7\u1fb7\u304b\uff76\u1100\u1161\ufb01\u00a8\u0b47\u0b3e =\u2260\u200d\ud800"
     for _ in range(100):
@@ -29,7 +29,7 @@ def test_the_result_is_that_of_unicodedata(form):
         assert normalize_unicode(form, text) == unicodedata.normalize(form, text)
 
 
-def test_every_mark_of_unicode_is_sorted_beforehand():
+def test_the_presort_covers_every_unicode_combining_mark():
     assert normal_forms._POSSIBLE_MARKS.fullmatch("".join(MARKS))
 
 

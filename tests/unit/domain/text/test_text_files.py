@@ -15,7 +15,7 @@ TEXT = '{"name": "Zoë Müller"}\n{"name": "李"}'
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_encodings_that_show_and_all_line_ends_are_read(encoding: str, end: str) -> None:
+def test_detectable_encodings_and_all_line_endings_are_read(encoding: str, end: str) -> None:
     """Also where the blocks of a file end in the middle of a character or of a line end."""
     raw = (TEXT + "\n").replace("\n", end).encode(encoding)
     assert text_of(raw) == TEXT
@@ -24,7 +24,7 @@ def test_encodings_that_show_and_all_line_ends_are_read(encoding: str, end: str)
         assert "\n".join(lines(blocks)) == TEXT
 
 
-def test_a_code_page_is_refused_with_its_place_and_read_when_it_is_named() -> None:
+def test_a_legacy_code_page_is_rejected_with_a_location_unless_it_is_specified() -> None:
     """`ü` of one page is another letter in the next: nobody but the file's owner knows."""
     raw = TEXT.partition("\n")[0].encode("cp1252")
     with pytest.raises(Malformed, match=r"line 1 is not UTF-8 at character 13.*save it as UTF-8") as refused:

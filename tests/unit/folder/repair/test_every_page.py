@@ -146,7 +146,7 @@ ROUNDS = 120
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_damage_outside_the_facts_costs_nothing(tmp_path: Path, seed: int) -> None:
+def test_damage_outside_the_facts_table_loses_nothing(tmp_path: Path, seed: int) -> None:
     """The schema, the inner pages of every tree, and a leaf of every other table and index."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS // 2, keep_commands=False))
@@ -176,7 +176,7 @@ def test_the_state_survives_the_loss_of_any_page_of_facts(tmp_path: Path, seed: 
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_views_make_up_for_facts_that_are_lost_with_their_index(tmp_path: Path, seed: int) -> None:
+def test_facts_lost_together_with_their_index_are_recovered_from_the_views(tmp_path: Path, seed: int) -> None:
     """Nothing in the log then shows that a stream had another fact, such as the one that deleted it."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=False))
@@ -188,7 +188,7 @@ def test_the_views_make_up_for_facts_that_are_lost_with_their_index(tmp_path: Pa
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_after_wide_damage_the_report_names_what_differs(tmp_path: Path, seed: int) -> None:
+def test_after_widespread_damage_the_report_lists_what_differs(tmp_path: Path, seed: int) -> None:
     """A tenth of all pages is gone, so that log, index and views lose parts at once."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=bool(seed % 2)))

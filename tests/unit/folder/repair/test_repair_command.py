@@ -113,7 +113,7 @@ def test_an_intact_folder_is_copied_with_its_key_and_settings(repair: Callable[.
     assert sorted(path.name for path in Path().iterdir()) == ["closed", "killed", "new"]
 
 
-def test_errors_name_the_repair_and_a_rebuild_keeps_the_views(capsys: pytest.CaptureFixture[str]) -> None:
+def test_errors_suggest_a_repair_and_a_failed_rebuild_keeps_the_views(capsys: pytest.CaptureFixture[str]) -> None:
     """None of these commands ends in an exception."""
     zero_pages(b"Note 15.", b'"salt"')
     rows = execute("SELECT * FROM view_rows")
@@ -130,7 +130,7 @@ def test_errors_name_the_repair_and_a_rebuild_keeps_the_views(capsys: pytest.Cap
     assert execute("SELECT * FROM view_rows") == rows
 
 
-def test_a_read_that_meets_a_damaged_page_names_the_repair(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_read_that_hits_a_damaged_page_suggests_a_repair(caplog: pytest.LogCaptureFixture) -> None:
     """One page is of the log and one of the views. Opening the folder needs neither."""
     with Memory("closed") as memory:
         early = memory.list()[0]
@@ -152,7 +152,7 @@ def test_a_rebuild_does_not_replace_intact_views_from_an_altered_log(capsys: pyt
     assert list_texts("closed") == NOTES
 
 
-def test_an_upgrade_that_meets_damage_keeps_the_old_views(repair: Callable[..., str]) -> None:
+def test_an_upgrade_that_finds_damage_keeps_the_old_views(repair: Callable[..., str]) -> None:
     """The repair can then still use them."""
     execute("UPDATE view_meta SET value = '8' WHERE name = 'version'")
     execute("UPDATE commands SET value = NULL")
@@ -163,7 +163,7 @@ def test_an_upgrade_that_meets_damage_keeps_the_old_views(repair: Callable[..., 
     assert list_texts("new") == NOTES
 
 
-def test_a_changed_byte_is_noticed_and_put_right(repair: Callable[..., str]) -> None:
+def test_a_changed_byte_is_detected_and_corrected(repair: Callable[..., str]) -> None:
     """No page looks damaged, but the fact does not continue its chain."""
     execute("UPDATE facts SET value = CAST(replace(value, 'Note 15.', 'Nope 15.') AS BLOB)")
     report = json.loads(repair("closed", "--json"))
@@ -200,7 +200,7 @@ def test_the_report_names_exactly_the_memories_that_are_gone(repair: Callable[..
 
 
 @pytest.mark.parametrize("find", [bytes.find, bytes.rfind], ids=["in the commands", "in the views"])
-def test_a_file_that_was_cut_short_gives_what_it_still_has(
+def test_a_truncated_file_is_repaired_with_the_pages_that_it_still_has(
     repair: Callable[..., str], find: Callable[..., int]
 ) -> None:
     """SQLite refuses such a file altogether."""
@@ -215,7 +215,7 @@ def test_a_file_that_was_cut_short_gives_what_it_still_has(
 @pytest.mark.parametrize(
     "start", [0, 32 + 3 * (24 + PAGE), 32 + 3 * (24 + PAGE) + 100], ids=["header", "frame", "page"]
 )
-def test_damage_in_the_write_ahead_log_does_not_cost_the_later_commits(repair: Callable[..., str], start: int) -> None:
+def test_damage_in_the_write_ahead_log_does_not_lose_later_commits(repair: Callable[..., str], start: int) -> None:
     """SQLite would drop them all, and with them the erasure."""
     with Path("killed/mnemolog.db-wal").open("r+b") as log:
         log.seek(start)
@@ -225,14 +225,14 @@ def test_damage_in_the_write_ahead_log_does_not_cost_the_later_commits(repair: C
 
 
 @pytest.mark.parametrize("name", ["token.key", "settings.json", "tenant.sha256", "usage-erasures", "sequencing.lock"])
-def test_a_damaged_small_file_costs_no_memory(repair: Callable[..., str], name: str) -> None:
+def test_a_damaged_auxiliary_file_loses_no_memory(repair: Callable[..., str], name: str) -> None:
     """Those that cannot be made again are named."""
     Path("closed", name).write_bytes(b"\xff\x00noise")
     assert (f"lost: {name}" in repair("closed")) == (name in {"token.key", "settings.json", "tenant.sha256"})
     assert list_texts("new") == NOTES
 
 
-def test_what_cannot_be_repaired_is_refused_and_leaves_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_impossible_repair_is_refused_and_leaves_no_files(capsys: pytest.CaptureFixture[str]) -> None:
     """A folder in use, a target that is taken or inside it, no folder, and a file of noise."""
 
     def refuse(target: str, folder: str) -> str:

@@ -86,7 +86,7 @@ def resume_when_awaited(sweep, monkeypatch):
 
 
 @pytest.mark.parametrize("name", RECALLS)
-def test_a_prompt_or_search_waits(data, sweep, monkeypatch, caplog, name):
+def test_a_prompt_or_search_waits_for_the_sweep(data, sweep, monkeypatch, caplog, name):
     resume_when_awaited(sweep, monkeypatch)
     with Memory(data) as memory:
         assert "OLD7" not in repr(RECALLS[name](memory))
@@ -94,7 +94,7 @@ def test_a_prompt_or_search_waits(data, sweep, monkeypatch, caplog, name):
     assert WARNING not in caplog.text
 
 
-def test_the_asynchronous_client_waits(data, sweep, monkeypatch):
+def test_the_asynchronous_client_waits_for_the_sweep(data, sweep, monkeypatch):
     async def search():
         async with AsyncMemory(data) as memory:
             return await RECALLS["search"](memory)
@@ -104,7 +104,7 @@ def test_the_asynchronous_client_waits(data, sweep, monkeypatch):
 
 
 @pytest.mark.parametrize(("patience", "wait_seconds"), [(0, 9_000), (0.1, 9_000), (9_000, 0.1)])
-def test_at_its_deadline_a_call_goes_on_with_one_warning(data, sweep, monkeypatch, caplog, patience, wait_seconds):
+def test_a_call_proceeds_with_one_warning_after_its_deadline(data, sweep, monkeypatch, caplog, patience, wait_seconds):
     monkeypatch.setattr(missed_sweep, "WAIT_SECONDS", wait_seconds)
     with Memory(data, patience=patience) as memory:
         assert all("OLD7" in repr(recall(memory)) for recall in RECALLS.values())
@@ -121,7 +121,7 @@ def test_plain_reads_and_writes_do_not_wait(data, sweep, monkeypatch):
     assert not sweep.resume.is_set()
 
 
-def test_nothing_is_put_off_if_nothing_is_due(tmp_path, caplog):
+def test_no_call_waits_if_nothing_is_due(tmp_path, caplog):
     with Memory(tmp_path, model="hashing", patience=0) as memory:
         assert not RECALLS["search"](memory)
     assert WARNING not in caplog.text
@@ -133,7 +133,7 @@ def test_a_program_that_ends_at_once_finishes_the_sweep(data, monkeypatch):
     assert not [name for name, content in read_files(data) if b"OLD7" in content]
 
 
-def test_an_interrupted_sweep_reports_its_part(data, sweep, run):
+def test_an_interrupted_sweep_reports_what_it_has_deleted(data, sweep, run):
     sweep.free_batches = 1
     with Memory(data):
         sweep.is_blocked.wait()

@@ -60,7 +60,7 @@ def search_files(folder, text):
     return [path.name for path in folder.glob("*.db*") if not path.name.endswith("shm") and text in path.read_bytes()]
 
 
-def test_a_guest_takes_over_from_a_holder_that_is_killed_amid_its_calls(folder, start):
+def test_a_guest_takes_over_from_a_holder_that_is_killed_during_its_calls(folder, start):
     holder = start("-c", HOLD)
     texts = [f"note {n:03}" for n in range(60)]
     with Memory(folder) as memory, ThreadPoolExecutor(6) as threads:
@@ -98,7 +98,7 @@ def test_what_a_guest_has_erased_is_in_no_file_once_it_has_closed(folder, start,
 
 
 @posix
-def test_a_holder_that_cannot_serve_is_named_and_stays_the_only_writer(folder, start, monkeypatch):
+def test_a_holder_that_cannot_serve_guests_is_reported_and_stays_the_only_writer(folder, start, monkeypatch):
     holder = start("-c", HOLD)
     with pytest.raises(FolderInUse, match="model hashing, not other"):
         Memory(folder, model="other")
@@ -117,7 +117,7 @@ def test_a_holder_that_cannot_serve_is_named_and_stays_the_only_writer(folder, s
 
 
 @posix
-def test_a_fork_is_a_guest_and_outlives_its_parent(folder, start):
+def test_a_forked_process_becomes_a_guest_and_outlives_its_parent(folder, start):
     program = """
 memory.add("parent", user="ann")
 memory.search("parent", user="ann")
@@ -150,7 +150,7 @@ print(len(memory.search("tea", user="ann", limit=50)), flush=True)
 
 
 @pytest.mark.slow
-def test_the_garbage_collector_may_find_a_memory_while_another_is_opened(start):
+def test_a_memory_can_be_garbage_collected_while_another_is_being_opened(start):
     program = """
 import gc
 from mnemolog.folder.sharing import holder
@@ -164,7 +164,7 @@ print(Memory(sys.argv[1] + "2").add("tea", user="ann").text, flush=True)
     assert (process.first_line.strip(), process.wait()) == ("tea", 0)
 
 
-def test_a_server_takes_the_folder_from_a_program_and_shows_the_same(folder, start):
+def test_a_server_takes_over_a_folder_from_a_program_and_shows_the_same_data(folder, start):
     with Memory(folder) as memory:
         server = start("-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data")
         line = next(line for line in server.stdout if b"MNEMOLOG_TOKEN" in line).decode()
@@ -179,7 +179,7 @@ def test_a_server_takes_the_folder_from_a_program_and_shows_the_same(folder, sta
 
 
 @pytest.mark.slow
-def test_the_console_runs_without_a_server_and_makes_way_for_one(folder, start):
+def test_the_console_runs_without_a_server_and_exits_when_one_starts(folder, start):
     with Memory(folder) as memory:
         memory.add("tea", user="ann")
         console = start("-m", "mnemolog.runtime.cli", "console", "--data")
@@ -193,7 +193,7 @@ def test_the_console_runs_without_a_server_and_makes_way_for_one(folder, start):
 
 
 @posix
-def test_guarantee_9_a_removed_folder_takes_no_writes_and_can_be_started_afresh(folder):
+def test_guarantee_9_a_removed_folder_rejects_writes_and_can_be_recreated(folder):
     with Memory(folder) as old:
         old.add("old", user="ann")
         old.search("old", user="ann")
@@ -218,7 +218,7 @@ def test_a_server_ends_when_its_folder_is_moved_away(folder, start):
     assert server.wait() == 1
 
 
-def test_the_only_tenant_needs_no_name_and_stays_when_another_comes(folder):
+def test_the_only_tenant_stays_the_default_when_another_is_added(folder):
     with Memory(folder, tenant="acme") as acme:
         acme.add("of acme", user="ann")
         for other in ("acme-2", "local", "zeta"):
@@ -237,7 +237,7 @@ def test_an_invalid_tenant_is_rejected(folder, tenant):
     assert not folder.exists()
 
 
-def test_a_port_serves_only_those_who_can_read_the_secret(tmp_path, monkeypatch):
+def test_a_tcp_port_serves_only_clients_that_can_read_the_secret(tmp_path, monkeypatch):
     monkeypatch.setattr(protocol, "SOCKET", "too long for a socket " * 6)
     calls, guest = [], Guest(tmp_path, "hashing")
 
