@@ -1,4 +1,4 @@
-"""A restored folder protects as the lost one did, and a list of erasures serves only its own log."""
+"""A restore keeps the original's erasures, holds and settings. An erasure list applies only to its own log."""
 
 from __future__ import annotations
 

@@ -121,7 +121,10 @@ def test_guarantee_10_an_unexpected_error_about_one_record_does_not_stop_the_rou
 
 
 def is_forwarding(_client, *arguments):
-    """Leave out the notices of a router's position, which it sends in each start while no sequencer runs."""
+    """Return whether a call forwards events.
+
+    While no sequencer runs, a router also sends its position at each start.
+    """
     return not any(isinstance(argument, bytes) and b'"cutoff"' in argument for argument in arguments)
 
 

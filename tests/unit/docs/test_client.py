@@ -20,7 +20,7 @@ def test_a_web_application_can_open_its_memory_before_its_event_loop_starts(tmp_
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     programs = read_programs("operate/folder.md")
     [program] = [program for program in programs if "AsyncMemory" in program]
-    exec(program, application := {})  # noqa: S102 -- the page's own
+    exec(program, application := {})  # noqa: S102 -- from our docs
     asyncio.run(application["memory"].add("Ann drinks tea.", user="ann"))
     asyncio.run(application["memory"].close())
     with Memory(tmp_path / "memory") as memory:
@@ -28,7 +28,6 @@ def test_a_web_application_can_open_its_memory_before_its_event_loop_starts(tmp_
 
 
 def test_the_example_of_an_import_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
-    """The second time nothing is new, and the same is found."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.chdir(ROOT / "examples")
     main = runpy.run_path("import_conversations.py")["main"]

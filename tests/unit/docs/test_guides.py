@@ -63,7 +63,7 @@ NOT_RUN = re.compile(
 NEED_MEANING = {"guide/recall.md", "guide/memories.md", "guide/models.md"}
 """The pages whose output depends on a real embedding model. The others run with `hashing`."""
 NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md"}
-"""The pages for a reader who has a data folder already. The README's chat makes it."""
+"""The pages that assume an existing data folder. The README's chat creates it."""
 READERS_FILES = {
     "handbook.md": "# Office\n\nLunch is at noon.\n",
     "secret.txt": "hunter2\n",
@@ -102,7 +102,7 @@ def run_page(tmp_path, monkeypatch, model):
     terminal = Terminal(monkeypatch)
 
     def run(page, **given):
-        """Run the steps in order. The programs of a page share their variables, which begin as `given`."""
+        """Run a page's steps in order. Its programs share their variables, which start as `given`."""
         terminal.variables.update(given)
         if page not in NEED_MEANING:
             monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
@@ -187,7 +187,7 @@ def test_every_excluded_page_has_its_own_test(page, test):
 
 
 def test_no_line_of_code_is_wider_than_the_site():
-    """What a command prints may be wider: the site wraps it."""
+    """Command output may be wider, because the site wraps it."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *ROOT.glob("docs/**/*.md")]
     too_wide = [
         f"{page.relative_to(ROOT)}: {line}"

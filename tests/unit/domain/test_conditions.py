@@ -1,4 +1,4 @@
-"""Conditions on metadata: what holds, what does not, and what is refused with the name of its key."""
+"""Conditions on metadata: which match, which do not, and which are rejected."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SAID = {
 
 
 def evaluate_everywhere(where):
-    """Return the verdicts of the condition itself, of lists, and of searches."""
+    """Return the results of the condition itself, of lists, and of searches."""
     condition, stored = parse(where), canonical_json.text(SAID)
     listed = fits({"metadata": stored}, build_matches(condition))
     return {condition.holds(SAID), listed, bool(Metadata([stored]).match_condition(condition)[0])}
@@ -69,7 +69,6 @@ def evaluate_everywhere(where):
     ids=str,
 )
 def test_matching_conditions_are_true_in_every_evaluator(where: dict[str, Any]) -> None:
-    """Equality, order, choice and absence, at every depth; one item of a list is enough."""
     assert evaluate_everywhere(where) == {True}
 
 
@@ -104,12 +103,11 @@ def test_matching_conditions_are_true_in_every_evaluator(where: dict[str, Any]) 
     ids=str,
 )
 def test_other_conditions_are_false_in_every_evaluator(where: dict[str, Any]) -> None:
-    """Kinds are never mixed, and what is missing equals nothing but null."""
+    """Values of different types never match, and a missing key equals only null."""
     assert evaluate_everywhere(where) == {False}
 
 
 def test_missing_metadata_is_treated_as_empty() -> None:
-    """An entry without any metadata lacks every key."""
     assert parse({"topic": {"$ne": "ui"}}).holds(None)
     assert not parse({"topic": "ui"}).holds(None)
 
@@ -148,6 +146,5 @@ def _nested(levels: int) -> Any:
     ],
 )
 def test_guarantee_10_a_malformed_condition_is_rejected(where: Any, named: str) -> None:
-    """The message names the key, and what may stand there."""
     with pytest.raises(ValueError, match=named):
         parse(where)

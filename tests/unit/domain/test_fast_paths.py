@@ -28,7 +28,7 @@ OBJECTS = st.dictionaries(TEXTS, TEXTS, max_size=3) | st.dictionaries(TEXTS | st
 
 
 def _get_outcome(function: Callable[..., object], *arguments: object) -> str:
-    """Return the result or the error as text, so that the order of keys counts, too."""
+    """Return the result or the error as text, so that key order is compared too."""
     try:
         return repr(function(*arguments))
     except (TypeError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""What retention and operators take: records past their window, what was hidden for the grace, owners, whole spaces."""
+"""What retention and operators erase: expired records, soft-deleted data after its grace period, owners and spaces."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ WORKER = "worker/retention"
 
 
 def finish(story: Story) -> list[int]:
-    """Let the eraser go on until nothing waits; return how many facts each of its commands took."""
+    """Run the eraser until it is done, and return the number of facts that each command erased."""
     sizes = []
     while proposed := proposals(story.state, bytes):
         for record in proposed:
@@ -62,7 +62,7 @@ def kinds(story: Story) -> set[type[Payload]]:
 
 
 def test_a_record_expires_if_it_was_created_before_the_cutoff() -> None:
-    """Not by its last change, and not one that was created at the cutoff itself; a re-run changes nothing."""
+    """Later changes do not matter, and a record created exactly at the cutoff is kept."""
     story = given(add_memory(), add_message())
     memory, message = story.log[0][0], story.log[1][0]
     story.when(update_memory(memory.subject, content="new"), at=memory.time + 5 * DAY)
@@ -76,13 +76,12 @@ def test_a_record_expires_if_it_was_created_before_the_cutoff() -> None:
 
 
 def test_a_cutoff_in_the_future_erases_nothing() -> None:
-    """No proposal of a worker whose clock is wrong takes what is being written now."""
+    """A worker with a wrong clock must not erase data that is being written now."""
     story = given(add_memory())
     story.when(expire("memory", story.id("memory"), story.now + DAY), by=WORKER).refused(Reason.NOT_DUE)
 
 
 def test_guarantee_8_a_tenant_cannot_expire_another_tenants_records() -> None:
-    """A foreign id names nothing."""
     story = given(add_memory(), add_message())
     message = story.log[1][0].subject.removeprefix("message/")
     cutoff = story.now + 1
@@ -94,7 +93,7 @@ def test_guarantee_8_a_tenant_cannot_expire_another_tenants_records() -> None:
 
 
 def test_soft_deleted_data_is_kept_for_the_grace_period() -> None:
-    """A proposal with a cutoff takes what was hidden by then, and the grace of the rules bounds every cutoff."""
+    """A proposal erases what was hidden before its cutoff, but never within the rules' grace period."""
     story = given(create_space(), rules=Rules(grace=60))
     space = story.id("space")
     story.when(create_session(space)).when(append_events(space, story.id("session"), event(), event()))
@@ -114,7 +113,7 @@ def test_soft_deleted_data_is_kept_for_the_grace_period() -> None:
 
 
 def test_a_started_erasure_continues_without_a_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
-    """After the first range the state no longer says since when, and the eraser goes on at once."""
+    """After the first range, the state no longer records when the data was hidden."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = given(create_space(), rules=Rules(grace=60))
     space = story.id("space")
@@ -131,7 +130,6 @@ def test_a_started_erasure_continues_without_a_grace_period(monkeypatch: pytest.
 
 
 def test_a_small_session_or_space_is_erased_by_one_fact() -> None:
-    """Without hiding first; its deduplication key is free again."""
     story = given(create_space(deduplication_key="K"))
     space = story.id("space")
     story.when(create_session(space, deduplication_key="S")).when(append_events(space, story.id("session")))
@@ -143,7 +141,6 @@ def test_a_small_session_or_space_is_erased_by_one_fact() -> None:
 
 
 def test_soft_deleted_data_can_be_erased_immediately_on_request() -> None:
-    """The grace is for those who do not ask."""
     story = given(create_space())
     space = story.id("space")
     story.when(create_session(space)).when(delete_session(space, story.id("session")))
@@ -152,7 +149,6 @@ def test_soft_deleted_data_can_be_erased_immediately_on_request() -> None:
 
 
 def test_erasing_a_memory_or_message_writes_the_same_fact_as_deleting_it() -> None:
-    """The same fact, by their id."""
     story = given(add_memory(), add_message())
     message = story.log[1][0].subject.removeprefix("message/")
     story.when(erase("memory", story.id("memory")), key="k").then(MemoryErased)
@@ -163,7 +159,7 @@ def test_erasing_a_memory_or_message_writes_the_same_fact_as_deleting_it() -> No
 
 
 def test_a_large_session_is_hidden_and_then_erased_in_ranges() -> None:
-    """Twice what one command may take: one command hides it and takes a few facts, the eraser the rest."""
+    """It has twice as many facts as one command may erase."""
     story = given(create_space())
     space = story.id("space")
     story.when(create_session(space))
@@ -181,7 +177,7 @@ def test_a_large_session_is_hidden_and_then_erased_in_ranges() -> None:
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
 def test_a_space_is_erased_with_its_sessions(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    """Its own facts first, then sessions in bounded steps, some hidden before, then what hid it."""
+    """The space's own facts go first, then its sessions, and finally the fact that hid it."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = given(create_space())
     space = story.id("space")
@@ -213,7 +209,7 @@ def owner(memories: int = 3, messages: int = 3) -> Story:
 
 
 def test_an_owner_is_hidden_by_one_fact() -> None:
-    """At once nothing of before can be read or changed by a decision; what comes after is untouched."""
+    """Earlier data becomes unreachable immediately, and later writes are not affected."""
     story = owner()
     memory = story.stream("memory", 0)
     message = next(f.subject for f, _ in story.log if isinstance(f.payload, MessageAdded)).removeprefix("message/")
@@ -229,7 +225,7 @@ def test_an_owner_is_hidden_by_one_fact() -> None:
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
 def test_guarantee_7_an_owner_is_erased_in_bounded_steps(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    """Everything of before, also what has many facts, and the fact that named him; nothing of since or of others."""
+    """The fact that names the owner is erased too. Later writes and other owners' data are kept."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = owner()
     for n in range(4):
@@ -248,7 +244,6 @@ def test_guarantee_7_an_owner_is_erased_in_bounded_steps(monkeypatch: pytest.Mon
 
 
 def test_erasing_an_owner_without_data_is_rejected() -> None:
-    """Neither one who never was, nor one who has been erased."""
     story = owner()
     story.when(erase_owner(invoker="carl")).refused(Reason.NOT_FOUND)
     story.when(erase_owner(), tenant="evil").refused(Reason.NOT_FOUND)
@@ -258,7 +253,7 @@ def test_erasing_an_owner_without_data_is_rejected() -> None:
 
 
 def test_two_erasures_of_the_same_owner_both_finish(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second hides what came since the first; each closes when nothing below it is left."""
+    """The second hides the data written since the first."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = owner().when(erase_owner()).when(add_memory("since")).when(erase_owner())
     between = story.id("memory")
@@ -269,7 +264,6 @@ def test_two_erasures_of_the_same_owner_both_finish(monkeypatch: pytest.MonkeyPa
 
 
 def test_guarantee_3_a_retried_erasure_of_an_owner_is_recognised() -> None:
-    """While it goes on and when it has ended."""
     story = owner()
     first = story.when(erase_owner(), key="k").facts
     story.when(erase_owner(), key="k").repeated(first)
@@ -281,7 +275,6 @@ def test_guarantee_3_a_retried_erasure_of_an_owner_is_recognised() -> None:
 
 
 def test_hide_needs_only_an_id_and_rejects_hidden_entities() -> None:
-    """`Hide` needs no user; what is hidden already, by itself or with its space, is not there to be hidden."""
     story = given(create_space("u1"))
     story.when(lambda s: create_session(s.id("space"), "u1"))
     story.when(lambda s: append_events(s.id("space"), s.id("session"), event("a"), event("b"), user="u1"))

@@ -1,4 +1,4 @@
-"""The format that is for ever: worked values, computed elsewhere, against the real code."""
+"""The permanent storage format, checked against test vectors that were computed independently."""
 
 from __future__ import annotations
 
@@ -39,17 +39,16 @@ SOURCE = Position(0, 7)
 
 
 class ZeroRules(Rules):
-    """Rules whose hash is that of the worked values."""
+    """Rules with the hash that the test vectors use."""
 
     @property
     def hash(self) -> str:
-        """Return 64 zeros."""
         return "0" * 64
 
 
 @pytest.mark.parametrize("vector", VECTORS["slots"], ids=lambda v: "/".join(v["parts"]))
 def test_slots_match_the_test_vectors(vector: dict[str, Any]) -> None:
-    """A slot is the first 8 bytes of SHA-256 over length-prefixed parts, modulo 4096."""
+    """A slot is the first 8 bytes of the SHA-256 of the length-prefixed parts, modulo 4096."""
     digest = hashlib.sha256(length_prefixed(tuple(vector["parts"]))).digest()
     assert int.from_bytes(digest[:8], "big") == int(vector["H"])
     assert slot_of(*vector["parts"]) == vector["slot"]
@@ -57,7 +56,7 @@ def test_slots_match_the_test_vectors(vector: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("vector", VECTORS["ids"], ids=lambda v: str(v["n"]))
 def test_ids_match_the_test_vectors(vector: dict[str, Any]) -> None:
-    """An id is UUIDv8 of time, slot and 62 bits of the command's secret, and carries its slot."""
+    """An id is a UUIDv8 made of the time, the slot, and 62 bits of the command's secret."""
     secret = bytes.fromhex(vector["secret"])
     made = make_id(vector["milliseconds"] * 1_000 + 999, vector["slot"], secret, vector["n"])
     assert made == vector["id"]
@@ -66,14 +65,13 @@ def test_ids_match_the_test_vectors(vector: dict[str, Any]) -> None:
 
 
 def test_a_chain_starts_at_the_hash_of_its_streams_name() -> None:
-    """A stream's chain starts at a hash of its name."""
     vector = VECTORS["stream_start"]
     assert hash_chain.start(vector["stream"]).hex() == vector["chain"]
 
 
 @pytest.mark.parametrize("n", range(len(FACTS)))
 def test_links_and_chains_match_the_test_vectors(n: int) -> None:
-    """Commitment, sealed hash, link and chain come out of headers and value bytes alone."""
+    """The commitment, sealed hash, link and chain depend only on the headers and the value's bytes."""
     vector = FACTS[n]
     value, sealed = vector["value"].encode(), vector["sealed_headers"]
     assert tuple(sealed) == SEALED
@@ -86,7 +84,7 @@ def test_links_and_chains_match_the_test_vectors(n: int) -> None:
 
 
 def commands() -> list[Command]:
-    """Return the commands that the worked facts came from."""
+    """Return the commands that produced the test vectors' facts."""
     added, updated = (json.loads(vector["value"])["body"] for vector in FACTS)
     memory = FACTS[0]["sealed_headers"]["ce_subject"]
     return [
@@ -98,10 +96,7 @@ def commands() -> list[Command]:
 
 
 def test_sealing_and_deciding_reproduce_the_test_vectors_byte_for_byte() -> None:
-    """`seal`, then `decide`, write the worked records byte for byte: salts, digests, headers, values, links, chains.
-
-    The first is sealed, as its stream bears the id of another moment; the second is decided upon it.
-    """
+    """The first fact is only sealed, because its stream id has a different time. The second is decided on top of it."""
     state = State(MemorySnapshot(KEY))
     first, second = FACTS
     sealed = first["sealed_headers"]
@@ -125,7 +120,7 @@ def test_sealing_and_deciding_reproduce_the_test_vectors_byte_for_byte() -> None
 
 
 def equals(fact: Fact, record: FactRecord, vector: dict[str, Any]) -> None:
-    """Compare a fact and its record with a worked one, and the fact with what is read back."""
+    """Compare a fact and its record with a test vector, and check that the record decodes to the fact."""
     assert record.key == vector["key"]
     assert {name: record.headers[name] for name in SEALED} == vector["sealed_headers"]
     assert [name for name in record.headers if name in SEALED] == list(SEALED)
@@ -137,7 +132,7 @@ def equals(fact: Fact, record: FactRecord, vector: dict[str, Any]) -> None:
 
 
 def test_digests_cover_one_part_as_the_caller_sent_it() -> None:
-    """The digest is over salt and the part's canonical JSON: neither ids nor owners are in it."""
+    """A digest covers the salt and the part's canonical JSON, but no ids or owners."""
     for vector, command in zip(FACTS, commands(), strict=True):
         value = json.loads(vector["value"])
         part = codec.canonical_part(command.parts[0])
@@ -146,7 +141,6 @@ def test_digests_cover_one_part_as_the_caller_sent_it() -> None:
 
 
 def test_transport_headers_do_not_affect_the_link_or_the_value() -> None:
-    """Source and trace are transport: another run's differ, and link and value stay."""
     case = DecisionContext("c", "acme", "client/sb", 758, SECRET, commands()[0], 0, ZeroRules())
     memory = FACTS[0]["sealed_headers"]["ce_subject"]
     drafts = Draft(f"acme/memory/{memory}", memory, MemoryAdded(agent="a", invoker="b", content="c"), 0)
@@ -164,20 +158,18 @@ def test_transport_headers_do_not_affect_the_link_or_the_value() -> None:
 
 
 def test_a_fact_contains_only_the_fields_that_were_sent() -> None:
-    """An absent field is absent in the value, a null one null: an update of one must not look like one of the other."""
+    """An update must distinguish an absent field from a null one."""
     assert dump_given(MemoryUpdated(metadata=None)) == {"metadata": None}
     assert dump_given(MemoryUpdated(content="x")) == {"content": "x"}
 
 
 @pytest.mark.parametrize(("slot", "partitions", "partition"), [(758, 1, 0), (758, 8, 6), (4095, 4096, 4095)])
 def test_a_partition_is_the_slot_modulo_the_partition_count(slot: int, partitions: int, partition: int) -> None:
-    """A partition is the slot modulo their number."""
     assert partition_of(slot, partitions) == partition
 
 
 @pytest.mark.parametrize("partitions", [0, 3, 8192, -1])
 def test_the_partition_count_must_be_a_power_of_two_up_to_4096(partitions: int) -> None:
-    """The number of partitions is a power of two up to 4096."""
     with pytest.raises(ValueError, match="power of two"):
         partition_of(1, partitions)
 
@@ -186,11 +178,10 @@ def test_the_partition_count_must_be_a_power_of_two_up_to_4096(partitions: int) 
     "text", ["", "x", "01a1ee56-5e7b-72f6-9107-b841a9b0cc2c", "01a1ee56-5e7b-82f6-1107-b841a9b0cc2c"]
 )
 def test_foreign_ids_are_not_parsed(text: str) -> None:
-    """Other texts and other kinds of UUID name nothing."""
     assert parse_id(text) is None
 
 
 @given(st.binary(max_size=64), st.binary(max_size=200))
 def test_our_hmac_equals_that_of_the_standard_library(key: bytes, message: bytes) -> None:
-    """Written out for speed, it gives what the standard library gives."""
+    """Our own implementation exists for speed."""
     assert hmac_sha256(key, message) == hmac.digest(key, message, "sha256")

@@ -1,4 +1,4 @@
-"""Golden files: an example of every type of fact and command ever released stays readable, and stays the same."""
+"""Golden files: an example of every released type of fact and command stays readable and unchanged."""
 
 from __future__ import annotations
 
@@ -36,14 +36,12 @@ def command_record(path: Path) -> CommandRecord:
 
 
 def test_every_type_has_a_golden_file_and_every_file_a_type() -> None:
-    """A released type can neither lack its example nor leave the catalogue."""
     assert {path.stem for path in FACT_FILES} == set(FACTS)
     assert {path.stem for path in COMMAND_FILES} == set(COMMANDS)
 
 
 @pytest.mark.parametrize("path", FACT_FILES, ids=lambda path: path.stem)
 def test_a_golden_fact_is_read_and_verified(path: Path) -> None:
-    """It decodes to its type; link and chain recomputed from its bytes are the stored ones."""
     record, file = fact_record(path)
     fact = decode_fact(record)
     assert type(fact.payload) is FACTS[path.stem]
@@ -55,7 +53,6 @@ def test_a_golden_fact_is_read_and_verified(path: Path) -> None:
 
 @pytest.mark.parametrize("path", COMMAND_FILES, ids=lambda path: path.stem)
 def test_a_golden_command_round_trips_to_the_same_bytes(path: Path) -> None:
-    """It decodes to its type, and encodes to the same bytes."""
     record = command_record(path)
     envelope = decode_command(record)
     assert type(envelope.command) is COMMANDS[path.stem]
@@ -63,14 +60,13 @@ def test_a_golden_command_round_trips_to_the_same_bytes(path: Path) -> None:
 
 
 def test_replaying_the_fixed_story_reproduces_every_golden_file() -> None:
-    """Deciding the fixed story again gives every golden file, byte for byte, headers in their order."""
     for path, text in make.golden().items():
         assert text == path.read_text(encoding="utf-8"), path.name
 
 
 @pytest.mark.parametrize("path", FACT_FILES, ids=lambda path: path.stem)
 def test_old_code_reads_facts_with_new_fields(path: Path) -> None:
-    """A schema grows by addition within a version: what is unknown is ignored, at every level of ours."""
+    """A schema can gain fields within a version, so unknown fields are ignored at every level."""
     record, _ = fact_record(path)
     value = canonical_json.loads(record.value or b"")
     for holder in (value, value["body"], *value["body"].get("took", ())):
@@ -81,7 +77,7 @@ def test_old_code_reads_facts_with_new_fields(path: Path) -> None:
 
 @pytest.mark.parametrize("path", COMMAND_FILES, ids=lambda path: path.stem)
 def test_guarantee_10_commands_with_unknown_fields_are_refused(path: Path) -> None:
-    """A misspelt field must not be lost silently; its name, which is the caller's text, is not told."""
+    """A misspelt field must not be lost silently. The error omits its name, which is the caller's text."""
     record = command_record(path)
     value = canonical_json.loads(record.value or b"")
     for where in (-1, *range(len(value["parts"]))):
@@ -94,7 +90,7 @@ def test_guarantee_10_commands_with_unknown_fields_are_refused(path: Path) -> No
 
 @pytest.mark.parametrize("path", FACT_FILES, ids=lambda path: path.stem)
 def test_one_changed_byte_breaks_the_link(path: Path) -> None:
-    """Each sealed header and the value are covered; transport headers are not."""
+    """The link covers the value and each sealed header, but no transport headers."""
     record, file = fact_record(path)
     assert link_of(FactRecord(record.key, record.headers, (record.value or b"") + b" ")).hex() != file["link"]
     for name in SEALED:
@@ -105,7 +101,7 @@ def test_one_changed_byte_breaks_the_link(path: Path) -> None:
 
 
 def test_a_golden_file_is_never_overwritten(tmp_path: Path) -> None:
-    """Formats are for ever: missing files are written, others refuse everything, and stay as they are."""
+    """Formats are permanent. If any existing file would change, nothing is written."""
     old, new = tmp_path / "facts" / "old.json", tmp_path / "facts" / "new.json"
     assert make.write({old: "released\n"}) == 1
     assert make.write({old: "released\n"}) == 0
@@ -117,7 +113,7 @@ def test_a_golden_file_is_never_overwritten(tmp_path: Path) -> None:
 
 
 def test_an_unknown_type_of_fact_stops_the_reader() -> None:
-    """It is never skipped: what it says may be what a decision needs."""
+    """It must not be skipped, because a decision may depend on it."""
     record, _ = fact_record(FACT_FILES[0])
     with pytest.raises(Malformed, match="cannot be read"):
         decode_fact(FactRecord(record.key, {**record.headers, "ce_type": "session.forked.v1"}, record.value))

@@ -1,4 +1,4 @@
-"""Every field of a command that can hold a text says whom it can refer to."""
+"""Every text field of a command declares whom it can refer to."""
 
 from typing import Any, Literal, get_args, get_origin
 

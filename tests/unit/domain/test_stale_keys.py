@@ -1,4 +1,4 @@
-"""After a day, a quiet slot takes a stored write for a retry, and rejects the key of one that is gone."""
+"""After a day, a quiet slot treats a repeated write as a retry if it is still stored, and otherwise rejects its key."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An id is made once: what a publisher gets who uses a secret again, and what old logs say of it."""
+"""Ids are unique even if a publisher reuses a secret, and old logs with duplicate ids still work."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ PAIRS: dict[str, tuple[Callable[[Story], Command], Callable[[Story], Command]]] 
 
 
 def doubled(story: Story, one: Command, other: Command) -> Story:
-    """Say two commands with one secret in one millisecond; the first is accepted."""
+    """Send two commands with the same secret in the same millisecond. The first is accepted."""
     assert story.when(one).facts
     story.told -= 1
     return story.when(other, at=story.now, key=f"other than {story.told}")
@@ -53,7 +53,7 @@ def doubled(story: Story, one: Command, other: Command) -> Story:
 def test_guarantee_4_a_secret_that_is_used_twice_overwrites_nothing(
     pair: tuple[Callable[[Story], Command], Callable[[Story], Command]],
 ) -> None:
-    """The second command would make the id of the first: it is refused, and accepted when it is sent again."""
+    """The second command would get the first one's id. It is rejected, but accepted when sent again."""
     story = given(add_memory(), add_message(), create_space())
     one, other = (make_command(story) for make_command in pair)
     doubled(story, one, other).refused(Reason.INVALID, "secret")
@@ -61,7 +61,7 @@ def test_guarantee_4_a_secret_that_is_used_twice_overwrites_nothing(
 
 
 def test_guarantee_4_spaces_of_two_users_are_not_confused() -> None:
-    """They share a slot where their keys do, and would share an id."""
+    """If their keys share a slot, they would also share an id."""
     keys = (f"k{number}" for number in range(100_000))
     key = next(key for key in keys if slot_of("acme", "u2", key) == slot_of("acme", "u1", "K"))
     one, other = create_space("u1", deduplication_key="K"), create_space("u2", deduplication_key=key)
@@ -69,7 +69,7 @@ def test_guarantee_4_spaces_of_two_users_are_not_confused() -> None:
 
 
 def test_an_erased_id_is_not_reused() -> None:
-    """A command that comes again behind the window, by a clock set back, brings no erased text back."""
+    """A command repeated after the window, with the clock set back, must not bring back erased text."""
     story = given(rules=Rules(window_size=1))
     story.when(add_memory("x"))
     at, said = story.now, story.told
@@ -79,7 +79,7 @@ def test_an_erased_id_is_not_reused() -> None:
 
 
 def test_the_earlier_rules_still_accept_a_duplicate_id() -> None:
-    """The same command log under the same rules gives the same facts, for ever."""
+    """The same commands under the same rules must always give the same facts."""
     story = doubled(given(rules=BEFORE), add_memory("x"), add_memory("y")).then(MemoryAdded)
     assert [(fact.stream, fact.version) for fact, _ in story.log] == [(story.stream("memory"), n) for n in (0, 1)]
     assert BEFORE.hash != Rules().hash
@@ -106,7 +106,7 @@ TWIN = next(f"bot-{n}" for n in range(100_000) if slot_of("acme", f"bot-{n}", "a
 def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_finishes(
     one: Callable[[Story], Command], other: Callable[[Story], Command], facts_per_round: int
 ) -> None:
-    """Nothing is left of it, and no erasure that takes nothing is written again and again."""
+    """The eraser must not keep writing erasures that remove nothing."""
     story = given(create_space(), add_memory(), add_memory(agent=TWIN), rules=BEFORE)
     assert doubled(story, one(story), other(story)).facts
     story.rules = Rules()

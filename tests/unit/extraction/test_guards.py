@@ -1,4 +1,4 @@
-"""A memory says only what its person said, whatever the model answers."""
+"""A memory contains only what its user said, whatever the model answers."""
 
 import asyncio
 import json
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
 
 
 class OneNote:
-    """A model that gives one sentence, and names a line for it."""
+    """A model that returns one sentence and the line that it cites."""
 
     def __init__(self, text, event):
         self.answer = json.dumps({"memories": [{"text": text, "event": event}]})

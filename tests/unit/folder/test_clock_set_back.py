@@ -1,4 +1,4 @@
-"""A machine's clock that is set back between two runs of the embedded server, and while it runs."""
+"""The machine's clock is set back between two runs of the embedded server, and during a run."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ HOUR = 3_600 * SECOND
 def test_guarantee_4_setting_the_clock_back_an_hour_loses_no_data_and_keeps_the_order(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Numbers go on, times rise, tokens are good, old ones are stale, and a repeat is still a repeat."""
+    """Numbers and timestamps keep increasing, and event tokens and retries still work."""
     real, back = folders.now, [0]
     monkeypatch.setattr(folders, "now", lambda: real() - back[0])
 
@@ -64,7 +64,7 @@ def landed(outcome: Outcome) -> Landed:
 
 
 async def sent(data: Path, command: Command) -> str:
-    """Send a command; return what it made."""
+    """Send a command, and return the id of what it created."""
     return str(landed(await told(data, command)).subject)
 
 

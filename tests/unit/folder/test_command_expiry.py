@@ -1,4 +1,4 @@
-"""A running server lets go of commands that it has kept for long enough."""
+"""A running server deletes commands after their retention period."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 def test_old_commands_expire_in_small_batches_until_only_the_newest_is_left(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each round takes what there is time for, and users' writes come in between."""
+    """Users' writes can run between the batches."""
     monkeypatch.setattr("mnemolog.folder.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
     with monkeypatch.context() as back:
         back.setattr("mnemolog.server.data_folder.now", lambda: now() - 2 * DAY)

@@ -1,4 +1,4 @@
-"""A closed folder that cannot be written can be read and backed up, and is written again once there is room."""
+"""A closed folder on a full disk can be read and backed up, and becomes writable once there is room."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A folder stores what an answer was given in less room, and every reader gets the same bytes back."""
+"""A folder stores an answer's sources in a packed form, and every reader gets the original bytes back."""
 
 import json
 import sqlite3
@@ -65,7 +65,7 @@ def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder)
 
 
 def test_the_file_itself_is_smaller_for_answers_of_mixed_lengths(tmp_path, monkeypatch):
-    """A smaller row saves nothing as long as it still takes a page, so this counts the file's bytes."""
+    """A smaller row saves nothing if it still takes a whole page, so this measures the file."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
 
     def measure_file(name):

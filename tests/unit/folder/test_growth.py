@@ -1,4 +1,4 @@
-"""What a folder reads for a question about the past, and what a message takes on its disk."""
+"""How much a folder reads for a query about the past, and how much disk space a message takes."""
 
 import random
 from datetime import UTC, datetime

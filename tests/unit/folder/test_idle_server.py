@@ -1,4 +1,4 @@
-"""A server with nothing to do does nothing, and still hears of what is handed to it."""
+"""An idle server does no work, but still notices new commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_an_idle_server_sleeps_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By itself it would look an hour later here."""
+    """Without being woken, it would sleep for an hour in this test."""
     monkeypatch.setattr(log_loop, "_IDLE_WAIT_SECONDS", 3_600.0)
     folder, rounds = FolderFiles(tmp_path), 0
     with SequencingLock(folder):

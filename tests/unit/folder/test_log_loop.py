@@ -1,4 +1,4 @@
-"""What the embedded server does to its file beside writing: written anew when that is due, never used when damaged."""
+"""The embedded server rewrites its file when that is due, and stops using a damaged file."""
 
 from __future__ import annotations
 
@@ -31,17 +31,16 @@ DAY = 86_400_000_000
 
 
 class Server:
-    """A core whose nights come when a test says so."""
+    """A server core whose nightly maintenance is triggered by the test."""
 
     def __init__(self, path: Path) -> None:
-        """Start it."""
         self.folder, self.night = FolderFiles(path), now() - DAY
         self.core = LogLoop(self.folder, Rules(), night=lambda _: self.night)
         self.core.start()
         self.said = 0
 
     def submit(self, command: Command) -> str:
-        """Have a command accepted; return the id of what it is about."""
+        """Submit a command, assert that it is accepted, and return its subject."""
         self.said += 1
         slot = slot_of_command("acme", f"c{self.said}", command) or 0
         envelope = Envelope(f"c{self.said}", "acme", "client/x", slot, self.said.to_bytes(32, "big"), command)
@@ -50,7 +49,7 @@ class Server:
         return outcome.result.facts[0].subject
 
     def copies(self) -> bool:
-        """Tell whether the file may hold copies of what was erased."""
+        """Return whether the file may contain copies of erased data."""
         log = self.folder.log()
         try:
             return asyncio.run(log.copies())
@@ -60,7 +59,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    """Return a server that keeps house all the time."""
+    """Return a server that runs its housekeeping continuously."""
     monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", 0.0)
     started = Server(tmp_path)
     yield started
@@ -68,7 +67,6 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 
 def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Server) -> None:
-    """Nobody notices that, so nothing waits for the night."""
     until(lambda: not server.copies())
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))
     until(lambda: not server.copies())
@@ -78,9 +76,9 @@ def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Ser
 def test_guarantee_7_a_large_file_is_not_rewritten_until_the_night(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Writes wait meanwhile; what a night has missed, the next one does."""
+    """A rewrite blocks writes. If one night is missed, the next one does it."""
     until(lambda: not server.copies())
-    monkeypatch.setattr(sqlite, "_UNNOTICED_SECONDS", 0.0)  # any file is a large one
+    monkeypatch.setattr(sqlite, "_UNNOTICED_SECONDS", 0.0)  # treat every file as large
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))
     kept = server.core._housekeeping._tidied_at
     until(lambda: server.core._housekeeping._tidied_at > kept + 0.2)
@@ -90,7 +88,7 @@ def test_guarantee_7_a_large_file_is_not_rewritten_until_the_night(
 
 
 def test_damage_found_by_a_reader_stops_the_server(server: Server) -> None:
-    """The log is in the same file: it must not be written to any more, nor taken for a trouble that passes."""
+    """The log is in the same file, so writing must stop. The error must not be treated as temporary."""
     ended = threading.Event()
     server.core.on_failure = ended.set
     server.core.store.damage = sqlite3.DatabaseError("database disk image is malformed")
@@ -100,7 +98,7 @@ def test_damage_found_by_a_reader_stops_the_server(server: Server) -> None:
 
 
 def test_a_server_shuts_down_cleanly_on_a_full_disk(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That is no damage, for which one would restore a backup. What it cannot save, the next start does."""
+    """A full disk must not be reported as damage. The next start saves what the shutdown could not."""
 
     def full(*_: object) -> None:
         raise sqlite3.OperationalError

@@ -1,4 +1,4 @@
-"""The inbox of an embedded log: who came together is taken together, and nobody waits for who does not come."""
+"""The embedded log's queue batches commands that arrive together, without waiting long for more."""
 
 from __future__ import annotations
 
@@ -15,26 +15,25 @@ pytestmark = pytest.mark.unit
 
 @pytest.fixture
 def loop() -> Iterator[asyncio.AbstractEventLoop]:
-    """Return a loop that whoever waits could be on."""
+    """Provide an event loop for the waiting callers."""
     made = asyncio.new_event_loop()
     yield made
     made.close()
 
 
 def command(loop: asyncio.AbstractEventLoop, name: str) -> PendingCommand:
-    """Return a command on its way."""
+    """Return a pending command."""
     return PendingCommand(CommandRecord("0", {"ce_id": name}, b"{}"), loop, None, loop.create_future())
 
 
 def names(taken: list[PendingCommand]) -> str:
-    """Return the names of commands, one after the other."""
+    """Return the commands' names, concatenated."""
     return "".join(one.record.headers["ce_id"] for one in taken)
 
 
 def test_take_waits_for_as_many_commands_as_the_last_batch_had(
     loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As long as some come in, one after the other, and no longer than all have come."""
     box, late = PendingQueue(), iter("bcde")
     for name in "abcde":
         box.put(command(loop, name))
@@ -47,7 +46,7 @@ def test_take_waits_for_as_many_commands_as_the_last_batch_had(
 def test_take_waits_at_most_once_for_commands_that_do_not_come(
     loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One look is enough; few that came together are not waited for at all."""
+    """After a small batch, it does not wait at all."""
     box = PendingQueue()
     looks: list[float] = []
     monkeypatch.setattr("time.sleep", looks.append)
@@ -59,7 +58,6 @@ def test_take_waits_at_most_once_for_commands_that_do_not_come(
 
 
 def test_a_wake_ends_the_wait_without_a_command(loop: asyncio.AbstractEventLoop) -> None:
-    """Whoever waits looks up, takes what is there, and has nothing else in his hands."""
     box = PendingQueue()
     box.wake()
     assert box.take(60) == []

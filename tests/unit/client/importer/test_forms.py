@@ -1,4 +1,4 @@
-"""A shared row keeps its subject, and a file of an earlier release keeps its form until the new one is asked for."""
+"""A shared row keeps its subject. A file imported by an earlier release keeps its form until the user upgrades it."""
 
 import pytest
 

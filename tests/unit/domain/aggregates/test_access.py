@@ -1,4 +1,4 @@
-"""What a tenant's credentials decide."""
+"""Decisions about a tenant's credentials."""
 
 from __future__ import annotations
 
@@ -33,7 +33,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_a_client_is_created_and_revoked() -> None:
-    """Its id is unique among the tenant's valid ones; a revoked id may be used again."""
     story = given(create_client(roles=["auditor"]))
     story.then(ClientCreated(client="sb", secret_sha256=SHA, roles=["auditor"]))
     assert story.facts[0].slot == slot_of("acme")
@@ -46,7 +45,6 @@ def test_a_client_is_created_and_revoked() -> None:
 
 
 def test_a_token_is_created_and_revoked() -> None:
-    """Tokens and clients have names of their own."""
     story = given(create_client("x"), create_token("x", user="u1"))
     story.then(TokenCreated(token="x", token_sha256=SHA, user="u1"))
     story.when(create_token("x")).refused(Reason.KEY_TAKEN)
@@ -56,7 +54,6 @@ def test_a_token_is_created_and_revoked() -> None:
 
 
 def test_a_signing_key_is_created_and_revoked() -> None:
-    """Its public half and its actor are kept; its id is unique among the tenant's valid keys."""
     story = given(create_key("x", "agent/a")).then(KeyCreated(key="x", public_key=SHA, actor="agent/a"))
     story.when(create_key("x")).refused(Reason.KEY_TAKEN)
     assert story.body("acme/access") == AccessState(keys=("x",))
@@ -67,19 +64,18 @@ def test_a_signing_key_is_created_and_revoked() -> None:
 
 @pytest.mark.parametrize("actor", ["operator/cli", "worker/eraser", "client/sb", "token/t", "oidc/0"])
 def test_guarantee_8_a_key_cannot_be_created_for_an_internal_actor(actor: str) -> None:
-    """Actors of gateways, workers and operators are refused: a key speaks for an agent."""
+    """Keys are for agents, not for gateways, workers or operators."""
     given().when(create_key(actor=actor)).refused(Reason.INVALID)
 
 
 def test_guarantee_8_another_tenant_cannot_revoke_a_credential() -> None:
-    """Another tenant cannot revoke it."""
     story = given(create_client())
     story.when(revoke_client(), tenant="evil").refused(Reason.NOT_FOUND)
 
 
 @pytest.mark.parametrize("client", ["", "a b", "a/b", "é", "x" * 129, "a\n"])
 def test_guarantee_10_a_credential_id_allows_only_url_safe_characters(client: str) -> None:
-    """Ids are written into URLs and logs: letters, digits and . _ ~ - only."""
+    """Ids appear in URLs and logs."""
     with pytest.raises(ValidationError):
         create_client(client)
 
@@ -88,6 +84,5 @@ def test_guarantee_10_a_credential_id_allows_only_url_safe_characters(client: st
     "fields", [{"identity_zone": "a.b"}, {"identity_zone": "A"}, {"subscribers": ["-a"]}, {"roles": ["root"]}]
 )
 def test_guarantee_10_invalid_zones_subscribers_and_roles_are_rejected(fields: dict[str, Any]) -> None:
-    """Zones and subscribers are RFC 1123 labels, roles are known ones."""
     with pytest.raises(ValidationError):
         create_client(**fields)

@@ -1,4 +1,4 @@
-"""Lifecycle strategies that act: counts inside a decision, timers by proposals, extraction as work for an agent."""
+"""Lifecycle strategies: counts are checked within a decision, timers fire by proposals, and agents run extractions."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def where(story: Story) -> tuple[str, str]:
 
 
 def test_the_event_that_reaches_the_count_hides_the_session() -> None:
-    """`eventCount` is decided with the append that reaches it, which is accepted whole; nothing comes after."""
+    """The append that reaches `eventCount` is accepted in full, and later appends are rejected."""
     story = session(strategy("soft_delete", eventCount=3))
     story.when(append_events(*where(story))).then(EventAppended)
     story.when(append_events(*where(story), event("a"), event("b"), event("c")))
@@ -61,14 +61,13 @@ def test_the_event_that_reaches_the_count_hides_the_session() -> None:
 
 
 def test_guarantee_3_an_append_that_hid_its_session_is_still_recognised_when_retried() -> None:
-    """What the strategy left behind came from no part of the command."""
+    """The strategy's facts correspond to no part of the command."""
     story = session(strategy("soft_delete", eventCount=1))
     first = story.when(append_events(*where(story)), key="k").facts
     story.when(append_events(*where(story)), key="k").repeated(first)
 
 
 def test_an_update_can_reach_the_token_count() -> None:
-    """`tokenCount` looks at readable content: an update may reach it as well as an append."""
     story = session(strategy("soft_delete", tokenCount=4))
     story.when(append_events(*where(story), event("x" * 12))).then(EventAppended)
     story.when(update_events(*where(story), change(0, "x" * 13)))
@@ -76,7 +75,6 @@ def test_an_update_can_reach_the_token_count() -> None:
 
 
 def test_setting_a_count_that_is_already_reached_triggers_the_strategy() -> None:
-    """The anchor is what is stored, the trigger what is new."""
     story = session(strategy("soft_delete", eventCount=5))
     story.when(append_events(*where(story), event(), event()))
     story.when(update_session(*where(story), lifecycle_strategies=[strategy("soft_delete", eventCount=2)]))
@@ -84,7 +82,7 @@ def test_setting_a_count_that_is_already_reached_triggers_the_strategy() -> None
 
 
 def test_a_timer_fires_at_its_deadline_and_not_before() -> None:
-    """A proposal that comes too early, or was made for an earlier time, puts the timer off to the deadline."""
+    """A proposal that is too early, or was made for an earlier time, postpones the timer to its deadline."""
     story = session(strategy("soft_delete", ttl=60))
     created = story.facts[0].time
     due = created + 60 * SECOND
@@ -98,7 +96,7 @@ def test_a_timer_fires_at_its_deadline_and_not_before() -> None:
 
 
 def test_an_idle_timer_is_postponed_from_the_last_event() -> None:
-    """It is not moved with every event: whoever looks finds the last one."""
+    """The timer is not moved by each event. The last event is looked up when it fires."""
     story = session(strategy("soft_delete", idle=60))
     name = story.id("session")
     later = NOON + 50 * SECOND
@@ -110,7 +108,6 @@ def test_an_idle_timer_is_postponed_from_the_last_event() -> None:
 
 
 def test_a_new_ttl_counts_from_the_sessions_creation() -> None:
-    """Deadline = creation + new ttl, whenever it was set."""
     story = session(strategy("soft_delete", ttl=60))
     created = story.facts[0].time
     story.when(
@@ -122,7 +119,6 @@ def test_a_new_ttl_counts_from_the_sessions_creation() -> None:
 
 
 def test_the_earliest_of_several_timers_of_one_type_fires() -> None:
-    """A type is executed once, by whichever strategy comes first."""
     story = session(strategy("soft_delete", ttl=60), strategy("soft_delete", ttl=30))
     due = story.facts[0].time + 30 * SECOND
     story.when(execute(story.id("session"), "soft_delete", FAR), at=due, by=WORKER).then(
@@ -131,7 +127,7 @@ def test_the_earliest_of_several_timers_of_one_type_fires() -> None:
 
 
 def test_a_timer_with_nothing_to_wait_for_is_disabled_once() -> None:
-    """An executed type, or one without timers: a fact says so, and a second proposal changes nothing."""
+    """This applies to a type that has already run, or has no timers."""
     story = session(strategy("extract_memories", eventCount=1))
     story.when(append_events(*where(story))).then(EventAppended, StrategyExecuted(type="extract_memories"))
     name = story.id("session")
@@ -142,7 +138,7 @@ def test_a_timer_with_nothing_to_wait_for_is_disabled_once() -> None:
 
 @pytest.mark.parametrize("trigger", [{"eventCount": 1}, {"ttl": 1}])
 def test_a_due_extraction_deletes_nothing_until_it_is_completed(trigger: dict[str, int]) -> None:
-    """It is work for an agent; done, the session is hidden, as `softDelete` is the default; it is done once."""
+    """An agent does the extraction. Completing it hides the session, because `softDelete` is the default."""
     story = session(strategy("extract_memories", **trigger))
     story.when(append_events(*where(story)))
     if "ttl" in trigger:
@@ -155,7 +151,6 @@ def test_a_due_extraction_deletes_nothing_until_it_is_completed(trigger: dict[st
 
 
 def test_an_extraction_may_keep_its_session() -> None:
-    """`softDelete: false` is the caller's word."""
     story = session(strategy("extract_memories", eventCount=1) | {"opts": {"softDelete": False}})
     story.when(append_events(*where(story)))
     story.when(complete_extraction(*where(story))).then(ExtractionCompleted)
@@ -164,7 +159,7 @@ def test_an_extraction_may_keep_its_session() -> None:
 
 
 def test_an_executed_type_cannot_be_changed_and_does_not_run_again() -> None:
-    """Sent unchanged it is inert: neither the counts of the next events nor a timer execute it again."""
+    """If it is sent again unchanged, neither new events nor a timer trigger it."""
     done = strategy("extract_memories", eventCount=1)
     story = session(done)
     story.when(append_events(*where(story)))
@@ -176,7 +171,6 @@ def test_an_executed_type_cannot_be_changed_and_does_not_run_again() -> None:
 
 
 def test_without_strategies_a_session_is_hidden_after_180_days() -> None:
-    """The default is a timer like any other."""
     story = given(create_space())
     story.when(create_session(story.id("space")))
     due = story.facts[0].time + 180 * 86_400 * SECOND
@@ -185,7 +179,6 @@ def test_without_strategies_a_session_is_hidden_after_180_days() -> None:
 
 
 def test_guarantee_8_another_tenant_cannot_execute_a_strategy_or_complete_an_extraction() -> None:
-    """His proposals and agents find no session."""
     story = session(strategy("extract_memories", eventCount=1))
     story.when(append_events(*where(story)))
     story.when(execute(story.id("session"), "extract_memories", FAR), by=WORKER, tenant="evil")

@@ -1,4 +1,4 @@
-"""What a memory decides: ownership, updates, erasure."""
+"""Decisions about memories: ownership, updates and erasure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NEVER_MADE = "01a1ee56-5e7b-82f6-9107-b841a9b0cc2c"
 
 
 def test_a_memory_is_kept_in_its_owners_slot() -> None:
-    """All memories of an agent and invoker have one writer; each has a stream of its own."""
+    """All memories of an agent and invoker share one writer, but each has its own stream."""
     story = given(add_memory("likes tea", metadata={"b": 1, "a": None}))
     story.then(MemoryAdded(agent="bot", invoker="ann", content="likes tea", metadata={"b": 1, "a": None}))
     assert story.facts[0].slot == slot_of("acme", "bot", "ann")
@@ -34,16 +34,16 @@ def test_a_memory_is_kept_in_its_owners_slot() -> None:
 
 
 def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
-    """A command repeated behind the window, by a clock set back, makes the id that it made before.
+    """A command repeated after the idempotency window, with the clock set back, generates the same id again.
 
-    Its former place would outlive its erasure in who saw everything, and not in who folds what is left. It is refused
-    now; a log of before may hold it.
+    Such commands are now rejected, but old logs may contain them. A stale entry would survive the erasure, and make the
+    states of the full and compacted logs differ.
     """
     story = given(rules=Rules(window_size=1, unique_ids=False))
     story.when(add_memory("a"), key="same", at=NOON)
     stream, mark = story.stream("memory"), hash_owner(story.state, "acme", "bot", "ann")
     story.when(add_memory("b"), key="other")
-    story.told = 0  # the same record once more, its secret too
+    story.told = 0  # repeats the record, including its secret
     story.when(add_memory("a"), key="same", at=NOON)
     assert [fact.stream for fact, _ in story.log].count(stream) == 2
     assert [row.ordinal for row in story.state.list_owned(mark, 9) if row.stream == stream] == [2]
@@ -52,7 +52,6 @@ def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
 
 
 def test_updates_are_last_writer_wins() -> None:
-    """Each says only what changes."""
     story = given(add_memory())
     memory = story.id("memory")
     story.when(update_memory(memory, content="x")).then(MemoryUpdated(content="x"))
@@ -61,7 +60,6 @@ def test_updates_are_last_writer_wins() -> None:
 
 
 def test_guarantee_8_another_tenants_memory_is_not_found() -> None:
-    """Another tenant that has the id gets the answer of an id that never was."""
     story = given(add_memory())
     memory = story.id("memory")
     for command in (update_memory(memory, content="x"), delete_memory(memory)):
@@ -73,7 +71,6 @@ def test_guarantee_8_another_tenants_memory_is_not_found() -> None:
 
 @pytest.mark.parametrize("text", ["", "nonsense", "x" * 129, NEVER_MADE.upper(), NEVER_MADE.replace("-8", "-4", 1)])
 def test_guarantee_10_a_malformed_id_is_rejected_or_not_found(text: str) -> None:
-    """Texts that no id of ours can be are refused by form or by not being there."""
     try:
         command = delete_memory(text)
     except ValidationError:
@@ -83,7 +80,7 @@ def test_guarantee_10_a_malformed_id_is_rejected_or_not_found(text: str) -> None
 
 
 def test_a_deleted_memory_is_erased_at_once() -> None:
-    """One fact takes all of them; nothing that the caller wrote is left, in the fact or in the state."""
+    """One fact erases all versions. None of the caller's text is left in that fact or in the state."""
     story = given(add_memory("a secret"), lambda s: update_memory(s.id("memory"), content="a secret too"))
     memory, taken = story.id("memory"), [fact for fact, _ in story.log]
     story.when(delete_memory(memory)).then(MemoryErased)
@@ -102,7 +99,7 @@ def test_a_deleted_memory_is_erased_at_once() -> None:
 
 
 def test_a_memory_with_too_many_facts_for_one_command_is_hidden_first() -> None:
-    """Then ranges take the lowest versions, each with one `Erased`, and the closing one the hiding fact too."""
+    """Ranges then erase the lowest versions first. The last range also erases the fact that hid the memory."""
     with patch.object(ranges, "ERASE_LIMIT", 3):
         story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * 6)
         memory, stream = story.id("memory"), story.stream("memory")
@@ -121,7 +118,6 @@ def test_a_memory_with_too_many_facts_for_one_command_is_hidden_first() -> None:
 
 
 def test_erase_range_rejects_a_memory_that_is_not_hidden() -> None:
-    """`EraseRange` alone erases nothing that readers can see."""
     story = given(add_memory())
     story.when(erase_range("memory", story.id("memory")), by="worker/eraser").refused(Reason.NOT_HIDDEN)
     found = story.state.stream(story.stream("memory"))
@@ -134,19 +130,17 @@ def test_erase_range_rejects_a_memory_that_is_not_hidden() -> None:
     [("", "b", "c"), (" ", "b", "c"), ("a", "\t", "c"), ("a" * 4_097, "b", "c"), ("a", "b", "")],
 )
 def test_guarantee_10_a_blank_owner_or_content_is_rejected(agent: str, invoker: str, content: str) -> None:
-    """Blank or endless names and empty contents are refused before anything is decided."""
     with pytest.raises(ValidationError):
         add_memory(content, agent=agent, invoker=invoker)
 
 
 def test_guarantee_10_an_empty_update_is_rejected() -> None:
-    """An empty change is refused."""
     with pytest.raises(ValidationError, match="to change"):
         update_memory(NEVER_MADE)
 
 
 def test_guarantee_10_a_value_over_the_size_limit_is_rejected_without_a_trace() -> None:
-    """A fact's value is at most 1 MiB; a larger one leaves nothing, as if it had never come."""
+    """The limit for a fact's value is 1 MiB."""
     story = given().when(add_memory("x" * (1 << 20))).refused(Reason.TOO_LARGE)
     story.when(add_memory("x" * 1_000_000)).then(MemoryAdded)
     assert (story.facts[0].version, story.facts[0].ordinal) == (0, 0)

@@ -1,4 +1,4 @@
-"""What a message group decides: numbers, names that end with the last message, erasure."""
+"""Decisions about message groups: numbering, erasure, and closing a group with its last message."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def messages(story: Story) -> list[str]:
 
 
 def test_guarantee_1_messages_are_numbered_in_their_conversation() -> None:
-    """A group's stream bears its first message's id, its messages are 0, 1, 2 …; another name is another group."""
+    """A group's stream has the id of its first message."""
     story = given(add_message("a"), add_message("b"), add_message("c", group="other"), add_message("d"))
     numbers = [(f.stream, f.payload.number) for f, _ in story.log if isinstance(f.payload, MessageAdded)]
     first, other = f"acme/group/{messages(story)[0]}", f"acme/group/{messages(story)[2]}"
@@ -35,7 +35,6 @@ def test_guarantee_1_messages_are_numbered_in_their_conversation() -> None:
 
 @pytest.mark.parametrize("field", ["agent", "invoker", "group"])
 def test_a_conversation_is_identified_by_tenant_agent_invoker_and_name(field: str) -> None:
-    """Each of the three makes another conversation, and so does the tenant."""
     story = given(add_message())
     story.when(add_message(**{field: "else"})).then(MessageAdded)
     assert story.only(MessageAdded).number == 0
@@ -44,7 +43,6 @@ def test_a_conversation_is_identified_by_tenant_agent_invoker_and_name(field: st
 
 
 def test_guarantee_1_an_erased_messages_number_is_not_reused() -> None:
-    """With the last of several messages erased, the next one still gets the next number."""
     story = given(add_message("a"), add_message("b"))
     story.when(delete_message(messages(story)[1])).then(MessageErased)
     payload = story.only(MessageErased)
@@ -55,7 +53,7 @@ def test_guarantee_1_an_erased_messages_number_is_not_reused() -> None:
 
 
 def test_guarantee_1_erasing_the_last_message_closes_the_conversation() -> None:
-    """The next message under that name opens another stream, numbered from 0; the name is not kept in between."""
+    """The name is not kept. The next message with that name opens a new stream, numbered from 0."""
     story = given(add_message("a"), add_message("b"))
     first = story.stream("group")
     for message in messages(story):
@@ -69,7 +67,6 @@ def test_guarantee_1_erasing_the_last_message_closes_the_conversation() -> None:
 
 
 def test_an_erased_message_leaves_no_text_and_cannot_be_erased_twice() -> None:
-    """It cannot be erased twice, and the fact holds nothing that was written."""
     story = given(add_message("a secret"), add_message("b"))
     gone = messages(story)[0]
     story.when(delete_message(gone)).then(MessageErased)
@@ -85,7 +82,6 @@ def test_an_erased_message_leaves_no_text_and_cannot_be_erased_twice() -> None:
 
 
 def test_guarantee_8_another_tenants_message_is_not_found() -> None:
-    """Another tenant that has the id gets the answer of an id that never was."""
     story = given(add_message())
     story.when(delete_message(messages(story)[0]), tenant="evil").refused(Reason.NOT_FOUND, "no message with this id")
     story.when(delete_message(messages(story)[0])).then(MessageErased)
@@ -95,13 +91,11 @@ def test_guarantee_8_another_tenants_message_is_not_found() -> None:
     "fields", [{"role": "user"}, {"role": ""}, {"content": ""}, {"content": 5}, {"x": 1}, {"metadata": []}]
 )
 def test_guarantee_10_a_message_needs_a_valid_role_and_content(fields: dict[str, object]) -> None:
-    """Other roles, no text, unknown fields: refused before anything is decided."""
     with pytest.raises(ValidationError):
         add_message(**fields)  # type: ignore[arg-type]
 
 
 def test_guarantee_2_several_messages_are_added_in_their_order_or_not_at_all() -> None:
-    """They continue the group's numbers; one that is too large refuses all of them."""
     story = given(add_message("a"))
     story.when(add_messages("b", "c")).then(MessageAdded, MessageAdded)
     assert [f.payload.number for f, _ in story.log if isinstance(f.payload, MessageAdded)] == [0, 1, 2]
@@ -112,7 +106,6 @@ def test_guarantee_2_several_messages_are_added_in_their_order_or_not_at_all() -
 
 
 def test_guarantee_7_a_conversation_is_erased_as_a_whole() -> None:
-    """One command takes as much as one may; when nothing is left there is no such conversation."""
     with patch.object(ranges, "ERASE_LIMIT", 2):
         story = given(add_messages("a", "b", "c"), add_message("other", group="else"))
         for left in (1, 0):
@@ -126,5 +119,4 @@ def test_guarantee_7_a_conversation_is_erased_as_a_whole() -> None:
 
 
 def test_a_conversation_hidden_by_its_owners_erasure_is_not_found() -> None:
-    """There is nothing to delete that anybody could read."""
     given(add_message(), erase_owner()).when(delete_conversation()).refused(Reason.NOT_FOUND)

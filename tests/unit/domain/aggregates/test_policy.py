@@ -1,4 +1,4 @@
-"""What a tenant's retention policy decides."""
+"""Decisions about a tenant's retention policy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_absent_fields_stay_and_null_switches_a_field_off() -> None:
-    """Absent stays, null switches off, 0 is a number; the tenant's policy is one stream in the tenant's slot."""
     story = given(set_retention(message_days=30, memory_days=0), set_retention(usage_log_days=7))
     story.when(set_retention(message_days=None)).then(RetentionSet(message_days=None))
     (fact,) = story.facts
@@ -24,7 +23,6 @@ def test_absent_fields_stay_and_null_switches_a_field_off() -> None:
 
 
 def test_guarantee_8_each_tenant_has_its_own_policy() -> None:
-    """A provider's and its subscriber's policies are different ones."""
     story = given(set_retention(memory_days=1)).when(set_retention(memory_days=2), tenant="acme/sub")
     assert story.facts[0].version == 0
     assert story.body("acme/policy") == PolicyState(None, 1, None)
@@ -34,6 +32,5 @@ def test_guarantee_8_each_tenant_has_its_own_policy() -> None:
     "days", [{}, {"memory_days": -1}, {"memory_days": 1.5}, {"memory_days": "1"}, {"memory_days": True}]
 )
 def test_guarantee_10_days_are_whole_numbers(days: dict[str, int]) -> None:
-    """Nothing, fractions, texts, flags and negative numbers are refused."""
     with pytest.raises(ValidationError):
         set_retention(**days)

@@ -1,4 +1,4 @@
-"""What a session decides: numbers, versions, tokens, batches, participants, keys."""
+"""Decisions about sessions: numbering, versions, tokens, batches, participants and keys."""
 
 from __future__ import annotations
 
@@ -60,7 +60,6 @@ def state(story: Story) -> SessionState:
 
 
 def test_a_session_is_opened_at_version_1_with_the_default_strategy() -> None:
-    """Without strategies it gets the rules' soft deletion; what the caller said stands in the fact."""
     story = given(create_space()).when(
         lambda s: create_session(s.id("space"), description="d", metadata={"b": 1, "a": None})
     )
@@ -84,7 +83,6 @@ def test_a_session_lives_in_the_slot_of_its_space() -> None:
 
 
 def test_a_deduplication_key_is_unique_within_its_space_and_freed_by_deletion() -> None:
-    """The second session with a key is refused with the first one's id; another space has keys of its own."""
     story = given(create_space(), lambda s: create_session(s.id("space"), deduplication_key="K"))
     space, first = ids(story)
     story.when(create_session(space, deduplication_key="K")).refused(Reason.KEY_TAKEN)
@@ -99,7 +97,6 @@ def test_a_deduplication_key_is_unique_within_its_space_and_freed_by_deletion() 
 
 @pytest.mark.parametrize(("user", "tenant"), [("u2", "acme"), ("u1", "evil")])
 def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tenant: str) -> None:
-    """Another user's or tenant's commands get the answer of an id that never was."""
     story = opened()
     space, session = ids(story)
     commands = [
@@ -115,7 +112,6 @@ def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tena
 
 
 def test_a_session_is_found_only_in_its_own_space() -> None:
-    """A session's id under another space of the same user, even in the same slot, names nothing."""
     keys: dict[int, str] = {}
     twins = next(
         (keys[slot], key)
@@ -134,7 +130,6 @@ def test_a_session_is_found_only_in_its_own_space() -> None:
 
 
 def test_a_hidden_session_or_space_rejects_writes() -> None:
-    """Decisions check the session and its parent."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session)).then(EventAppended)
@@ -156,7 +151,6 @@ def test_a_hidden_session_or_space_rejects_writes() -> None:
 
 
 def test_guarantee_1_events_are_numbered_in_log_order() -> None:
-    """Sequence ids are 0, 1, 2 … over single events and batches, and the stream's versions are gapless."""
     story = opened()
     space, session = ids(story)
     for count in (1, 3, 1, 200, 2):
@@ -171,7 +165,6 @@ def test_guarantee_1_events_are_numbered_in_log_order() -> None:
 
 
 def test_guarantee_1_a_sequence_id_is_not_used_again_after_deletion_and_erasure() -> None:
-    """With the last event deleted and erased, the next one still gets the next number."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session, event("a"), event("b")))
@@ -182,7 +175,6 @@ def test_guarantee_1_a_sequence_id_is_not_used_again_after_deletion_and_erasure(
 
 
 def test_guarantee_2_a_batch_is_stored_completely_or_not_at_all() -> None:
-    """One foreign emitter, one stale token or one missing event refuses the whole batch."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session, event("a"), event("b"), event("c")))
@@ -197,7 +189,7 @@ def test_guarantee_2_a_batch_is_stored_completely_or_not_at_all() -> None:
 
 
 def test_a_user_event_must_come_from_a_participant() -> None:
-    """Emitters of type user need a participant's id; others may be anyone, also no one."""
+    """Emitters of other types may have any id, or none."""
     story = opened()
     space, session = ids(story)
     for stranger in (event(by="stranger"), event(by=None)):
@@ -212,7 +204,6 @@ def test_a_user_event_must_come_from_a_participant() -> None:
 
 
 def test_the_token_count_follows_appends_updates_and_deletions() -> None:
-    """Appending adds, changing replaces, deleting takes away; a change without a body leaves the count."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session, event("abcde"), event("é" * 8)))
@@ -227,7 +218,6 @@ def test_the_token_count_follows_appends_updates_and_deletions() -> None:
 
 
 def test_a_deleted_event_cannot_be_updated_or_deleted_again() -> None:
-    """It can be neither changed nor deleted again, and the session's version did not move."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session)).when(delete_event(space, session, 0)).then(EventDeleted)
@@ -240,7 +230,6 @@ def test_a_deleted_event_cannot_be_updated_or_deleted_again() -> None:
 
 
 def test_guarantee_4_only_one_of_many_updates_with_the_same_version_wins() -> None:
-    """Eight updates that saw version 1: the first is accepted as version 2, the others are told."""
     story = opened()
     space, session = ids(story)
     answers = []
@@ -254,7 +243,6 @@ def test_guarantee_4_only_one_of_many_updates_with_the_same_version_wins() -> No
 
 
 def test_guarantee_4_only_one_of_many_updates_with_the_same_event_token_wins() -> None:
-    """Eight changes that saw the same time of writing: one wins, and its time is the next token."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session))
@@ -267,7 +255,7 @@ def test_guarantee_4_only_one_of_many_updates_with_the_same_event_token_wins() -
 
 
 def test_guarantee_4_tokens_stay_unique_when_the_clock_is_set_back() -> None:
-    """Times rise strictly within a stream, so a token never comes back."""
+    """Timestamps increase strictly within a stream."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session), at=NOON + 500)
@@ -279,7 +267,6 @@ def test_guarantee_4_tokens_stay_unique_when_the_clock_is_set_back() -> None:
 
 
 def test_guarantee_4_200_interleaved_appends_are_all_stored_in_sequence() -> None:
-    """Appends never conflict: interleaved writers leave sequence ids 0..199."""
     story = opened()
     space, session = ids(story)
     seen = [story.when(append_events(space, session)).facts[0].subject for _ in range(25) for _ in range(8)]
@@ -288,7 +275,7 @@ def test_guarantee_4_200_interleaved_appends_are_all_stored_in_sequence() -> Non
 
 @pytest.mark.parametrize("zone", ["Z", "+00:00", ""])
 def test_a_token_matches_in_any_time_format(zone: str) -> None:
-    """Tokens are compared as instants; a time without a zone is UTC."""
+    """A time without a zone is read as UTC."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session))
@@ -297,7 +284,6 @@ def test_a_token_matches_in_any_time_format(zone: str) -> None:
 
 
 def test_a_token_that_is_not_a_time_is_invalid_rather_than_stale() -> None:
-    """It is told apart from a stale one."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session))
@@ -305,7 +291,7 @@ def test_a_token_that_is_not_a_time_is_invalid_rather_than_stale() -> None:
 
 
 def test_session_updates_increase_the_version_and_events_do_not() -> None:
-    """`If-Match` compares session updates only; without a version the last writer wins."""
+    """`If-Match` compares only session updates. Without a version, the last writer wins."""
     story = opened()
     space, session = ids(story)
     story.when(append_events(space, session)).when(update_events(space, session, change(0, "x")))
@@ -318,7 +304,6 @@ def test_session_updates_increase_the_version_and_events_do_not() -> None:
 
 @pytest.mark.parametrize("count", [0, 201])
 def test_guarantee_10_a_batch_has_1_to_200_items(count: int) -> None:
-    """More, or none, is refused before anything is decided."""
     with pytest.raises(ValidationError):
         append_events("s", "t", *[event()] * count) if count else append_events("s", "t").model_validate(
             {"target": {"space": "s", "session": "t", "user": "u"}, "parts": []}
@@ -326,20 +311,18 @@ def test_guarantee_10_a_batch_has_1_to_200_items(count: int) -> None:
 
 
 def test_guarantee_10_a_batch_cannot_change_the_same_event_twice() -> None:
-    """Two changes of one event in a batch have no order that a caller could mean."""
+    """The order of the two changes would be ambiguous."""
     with pytest.raises(ValidationError, match="twice"):
         update_events("s", "t", change(1, "x"), change(1, "y"))
 
 
 @pytest.mark.parametrize("content", [None, 5, "", "x" * 100_001, ["x"]])
 def test_guarantee_10_an_event_needs_content_of_1_to_100000_characters(content: object) -> None:
-    """`body.content` is a string of 1 to 100,000 characters."""
     with pytest.raises(ValidationError, match=r"body\.content"):
         event(content)  # type: ignore[arg-type]
 
 
 def test_guarantee_10_an_empty_change_or_a_removed_emitter_is_rejected() -> None:
-    """A token alone is no change, and an emitter cannot be taken away."""
     with pytest.raises(ValidationError, match="to change"):
         change(0, created_at=to_text(NOON))
     with pytest.raises(ValidationError, match="replaced, not removed"):
@@ -347,7 +330,6 @@ def test_guarantee_10_an_empty_change_or_a_removed_emitter_is_rejected() -> None
 
 
 def test_guarantee_10_a_sequence_id_must_fit_in_every_store() -> None:
-    """A greater one is refused before anything is decided; the greatest names no event."""
     story = opened()
     story.when(update_events(*ids(story), change((1 << 53) - 1, "x"))).refused(Reason.NOT_FOUND)
     story.when(delete_event(*ids(story), (1 << 53) - 1)).refused(Reason.NOT_FOUND)
@@ -357,7 +339,7 @@ def test_guarantee_10_a_sequence_id_must_fit_in_every_store() -> None:
 
 
 def test_the_state_contains_no_caller_text() -> None:
-    """What a caller wrote stands in the state only as 16-byte marks."""
+    """It keeps only 16-byte hashes."""
     story = given(create_space("a-user"), lambda s: create_session(s.id("space"), "a-user", deduplication_key="a-key"))
     space, session = ids(story)
     story.when(append_events(space, session, event("a-content", type="a-type"), user="a-user"))

@@ -1,4 +1,4 @@
-"""What a space decides: ownership, deduplication keys, hiding."""
+"""Decisions about spaces: ownership, deduplication keys and hiding."""
 
 from __future__ import annotations
 
@@ -16,20 +16,19 @@ pytestmark = pytest.mark.unit
 
 
 def test_a_space_is_created_in_the_slot_of_its_key() -> None:
-    """Its slot is of tenant, user and key, so one writer decides the key, and a retry lands in the same place."""
+    """The slot depends on tenant, user and key, so one writer decides the key and retries reach the same slot."""
     story = given(create_space(deduplication_key="K", description="d"))
     story.then(SpaceCreated(user="u1", description="d", deduplication_key="K"))
     assert slot_in(story.id("space")) == story.facts[0].slot == slot_of("acme", "u1", "K")
 
 
 def test_a_space_without_a_key_gets_its_slot_from_the_command_id() -> None:
-    """A retry, which has the same command id, lands in the same place."""
+    """A retry has the same command id, so it reaches the same slot."""
     story = given().when(create_space(), key="a")
     assert story.facts[0].slot == slot_of("acme", "u1", "a-")
 
 
 def test_a_key_is_unique_among_the_live_spaces_of_a_user() -> None:
-    """The second is refused with the first one's id; other users and tenants have their own; deletion frees."""
     story = given(create_space(deduplication_key="K"))
     first = story.id("space")
     story.when(create_space(deduplication_key="K")).refused(Reason.KEY_TAKEN)
@@ -42,7 +41,6 @@ def test_a_key_is_unique_among_the_live_spaces_of_a_user() -> None:
 
 
 def test_erasing_a_space_does_not_free_a_key_that_another_space_has_taken() -> None:
-    """A key that was freed and taken again belongs to the one that took it."""
     story = given(create_space(deduplication_key="K"))
     first = story.id("space")
     story.when(delete_space(first)).when(create_space(deduplication_key="K")).then(SpaceCreated)
@@ -55,7 +53,6 @@ def test_erasing_a_space_does_not_free_a_key_that_another_space_has_taken() -> N
 
 @pytest.mark.parametrize(("user", "tenant"), [("u2", "acme"), ("u1", "evil")])
 def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tenant: str) -> None:
-    """Another user or tenant gets the answer that an id gets which never was."""
     story = given(create_space())
     space = story.id("space")
     nobody = given().when(update_space(space, description="x")).result
@@ -65,14 +62,12 @@ def test_guarantee_8_another_users_or_tenants_space_is_not_found(user: str, tena
 
 
 def test_an_updates_fact_has_only_the_given_fields() -> None:
-    """Null clears, absent stays: the fact tells them apart."""
     story = given(create_space(description="d", custom_instructions="i"))
     story.when(lambda s: update_space(s.id("space"), description=None)).then(SpaceUpdated(description=None))
     assert story.facts[0].payload.model_fields_set == {"description"}
 
 
 def test_a_hidden_space_can_only_be_erased() -> None:
-    """It can be neither changed nor deleted again, and only then erased."""
     story = given(create_space())
     space = story.id("space")
     story.when(erase_range("space", space), by="worker/eraser").refused(Reason.NOT_HIDDEN)
@@ -100,19 +95,17 @@ def test_a_hidden_space_can_only_be_erased() -> None:
     ids=lambda fields: next(iter(fields), "nothing"),
 )
 def test_guarantee_10_an_empty_or_invalid_update_is_rejected(fields: dict[str, str]) -> None:
-    """Nothing, too much, no URL, another key, an unknown field: refused before anything is decided."""
     with pytest.raises(ValidationError):
         update_space("s", **fields)
 
 
 @pytest.mark.parametrize("url", ["HTTPS://h.x/y", "Http://H.X"])
 def test_a_urls_scheme_may_be_written_in_capitals(url: str) -> None:
-    """Schemes are the same in either case (RFC 3986 §3.1), and the URL is kept as it was written."""
+    """Schemes are case-insensitive (RFC 3986 §3.1). The URL is stored as written."""
     given().when(create_space(llm_base_url=url)).then(SpaceCreated(user="u1", llm_base_url=url))
 
 
 @pytest.mark.parametrize("key", ["", "k" * 73])
 def test_guarantee_10_a_deduplication_key_has_1_to_72_characters(key: str) -> None:
-    """Longer keys, and empty ones, are refused."""
     with pytest.raises(ValidationError):
         create_space(deduplication_key=key)

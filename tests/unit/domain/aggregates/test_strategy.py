@@ -1,4 +1,4 @@
-"""Lifecycle strategies: their form, and when they may be replaced."""
+"""Validation of lifecycle strategies, and when they may be replaced."""
 
 from __future__ import annotations
 
@@ -37,7 +37,6 @@ COUNT = {"type": "extract_memories", "trigger": {"eventCount": 3}, "opts": {"sof
     ],
 )
 def test_strategies_are_kept_as_they_were_written(strategy: dict[str, Any]) -> None:
-    """A valid strategy stands in the fact exactly as the caller said it."""
     story = given(create_space(), lambda s: create_session(s.id("space"), lifecycle_strategies=[strategy]))
     assert story.only(SessionCreated).lifecycle_strategies == [strategy]
 
@@ -63,7 +62,6 @@ def test_strategies_are_kept_as_they_were_written(strategy: dict[str, Any]) -> N
     ],
 )
 def test_guarantee_10_an_invalid_strategy_is_rejected(strategy: dict[str, Any]) -> None:
-    """Not one trigger, wrong numbers, unknown words: refused, alone and within a session."""
     with pytest.raises(ValidationError):
         check_strategy(strategy)
     with pytest.raises(ValidationError):
@@ -71,7 +69,6 @@ def test_guarantee_10_an_invalid_strategy_is_rejected(strategy: dict[str, Any]) 
 
 
 def test_guarantee_10_a_session_has_at_most_five_strategies() -> None:
-    """And an update has at least one."""
     with pytest.raises(ValidationError):
         create_session("s", lifecycle_strategies=[SOFT] * 6)
     with pytest.raises(ValidationError):
@@ -80,7 +77,7 @@ def test_guarantee_10_a_session_has_at_most_five_strategies() -> None:
 
 
 def test_the_never_strategy_needs_a_rule_that_allows_it() -> None:
-    """Where it is not enabled it is refused; a session that has it may keep it when the switch is turned off."""
+    """A session that already has it may keep it after the rule is switched off."""
     story = given(create_space())
     space = story.id("space")
     story.when(create_session(space, lifecycle_strategies=[NEVER])).refused(Reason.INVALID, "never")
@@ -94,7 +91,7 @@ def test_the_never_strategy_needs_a_rule_that_allows_it() -> None:
 
 
 def execute(story: Story, kind: str) -> None:
-    """Fold the fact that a strategy has run."""
+    """Apply a fact that marks a strategy as executed."""
     name = story.stream("session")
     found = story.state.stream(name)
     head = found.head if found else (0, start(name), 0)
@@ -109,7 +106,7 @@ def execute(story: Story, kind: str) -> None:
 
 
 def test_a_strategy_that_has_run_cannot_be_changed() -> None:
-    """It must come unchanged with every later list, and of another type a new one may come beside it."""
+    """Every later list must include it unchanged, but may add strategies of other types."""
     story = given(create_space(), lambda s: create_session(s.id("space"), lifecycle_strategies=[COUNT]))
     space, session = story.id("space"), story.id("session")
     execute(story, "extract_memories")
@@ -129,17 +126,14 @@ def test_a_strategy_that_has_run_cannot_be_changed() -> None:
 
 @pytest.mark.parametrize(("content", "tokens"), [("", 0), ("a", 1), ("abcd", 1), ("abcde", 2), ("é" * 2, 1), ("😀", 1)])
 def test_tokens_are_a_quarter_of_the_utf8_bytes_rounded_up(content: str, tokens: int) -> None:
-    """A quarter of the UTF-8 bytes, rounded up; the same for ever."""
     assert count_tokens(content, "utf8-quarter.v1") == tokens
 
 
 def test_an_unknown_token_counting_rule_raises() -> None:
-    """A rule that this code does not know stops it."""
     with pytest.raises(ValueError, match="unknown token counting rule"):
         count_tokens("x", "words.v9")
 
 
 def test_facts_carry_the_hash_of_their_rules() -> None:
-    """Other rules, another hash."""
     story = given(create_space())
     assert story.facts[0].rules == Rules().hash != Rules(never_allowed=True).hash

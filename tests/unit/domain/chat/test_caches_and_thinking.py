@@ -1,4 +1,4 @@
-"""Cache breakpoints go where a provider takes them, and only Claude's signed thinking is dropped."""
+"""Cache breakpoints are placed where a provider accepts them, and only Claude's signed thinking is dropped."""
 
 import pytest
 

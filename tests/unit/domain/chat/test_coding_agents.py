@@ -1,4 +1,4 @@
-"""Hooks and importers keep what the person has typed, and nothing that a program has put around it."""
+"""Hooks and importers keep what the user typed, without the text that programs add around it."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A look-alike of a block is defused, and all other text reaches a model byte for byte."""
+"""Text that imitates a recalled block is escaped, and all other text reaches the model unchanged."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A reply's words are stored whatever stands beside them, and nothing else is stored as speech."""
+"""A reply's text is stored whatever else it contains, and nothing else is stored as speech."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""What counts as the speech of a message."""
+"""Which part of a message counts as speech."""
 
 from __future__ import annotations
 

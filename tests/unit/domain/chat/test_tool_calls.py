@@ -1,4 +1,4 @@
-"""Each call that a program must run is found, and no other. A stream leaves its calls, and nothing of the request."""
+"""Exactly the calls that a program must run are extracted. A stream's calls are stored without the request."""
 
 import copy
 import json

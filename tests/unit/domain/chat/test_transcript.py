@@ -1,4 +1,4 @@
-"""Each reply stands under its question, or where that question stood."""
+"""Each reply is listed under its question, or where that question used to be."""
 
 import pytest
 

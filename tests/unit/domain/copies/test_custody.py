@@ -15,7 +15,7 @@ EVERY_FACT = pytest.mark.parametrize("kind", FACTS.values(), ids=FACTS)
 
 @EVERY_FACT
 def test_a_fact_and_its_fields_are_declared(kind: type[Payload]) -> None:
-    """Whoever adds a fact or a field decides in `mnemolog/domain/copies/custody.py` what becomes of it."""
+    """When you add a fact or a field, declare how it is handled in `mnemolog/domain/copies/custody.py`."""
     assert kind in CUSTODY, f"declare in custody.py what restore, export and erasure do with {kind.__name__}"
     declared = [*CUSTODY[kind].personal.split(), *CUSTODY[kind].other.split()]
     assert sorted(declared) == sorted(kind.model_fields), "name each field in custody.py, as personal or other"
@@ -23,7 +23,7 @@ def test_a_fact_and_its_fields_are_declared(kind: type[Payload]) -> None:
 
 @EVERY_FACT
 def test_a_fact_that_outlives_an_erasure_has_no_personal_field(kind: type[Payload]) -> None:
-    """A fact that stays for ever has no personal field; one that erases stays, and is repeated after a restore."""
+    """Facts that erase data are kept, and are reapplied after a restore."""
     custody = CUSTODY[kind]
     assert not (custody.erasure is OnErasure.KEEP and custody.personal)
     if issubclass(kind, Erased):

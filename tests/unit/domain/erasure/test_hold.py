@@ -1,4 +1,4 @@
-"""A legal hold: what it keeps outlives deletion, erasure and retention, until a fact releases it."""
+"""Data under a legal hold survives deletion, erasure and retention until the hold is released."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ OWNER = slot_of("acme", "bot", "ann")
 
 
 def test_guarantee_7_a_hold_protects_a_persons_data_with_an_agent() -> None:
-    """Whoever deletes it, and however, is refused and told why; others' and changes are not touched by it."""
+    """Every kind of deletion is rejected with the reason. Updates and other users' data are not affected."""
     line = Pipeline()
     memory, message = line.say(add_memory("likes tea")), line.say(add_message())
     other = line.say(add_memory(invoker="bob"))
@@ -51,7 +51,7 @@ def test_guarantee_7_a_hold_protects_a_persons_data_with_an_agent() -> None:
 
 
 def test_guarantee_7_a_hold_protects_a_persons_spaces_and_their_sessions_in_other_spaces() -> None:
-    """Her space with all in it; of a support's space her session, and so the space."""
+    """A space that contains one of her sessions is protected too."""
     line = Pipeline()
     own, support = line.say(create_space("ann")), line.say(create_space("support"))
     inside = line.say(create_session(own, "ann", participants=["bob"]))
@@ -69,7 +69,7 @@ def test_guarantee_7_a_hold_protects_a_persons_spaces_and_their_sessions_in_othe
 
 
 def test_guarantee_7_a_held_person_cannot_be_erased() -> None:
-    """Twice held is held until both have ended; a hold that has ended cannot end again."""
+    """With two holds, both must be released. A released hold cannot be released again."""
     line = Pipeline()
     first, second = (line.say(hold_person(slot=slot_of("acme"), reason="a lawsuit")) for _ in range(2))
     line.say(close_person(first))
@@ -79,7 +79,7 @@ def test_guarantee_7_a_held_person_cannot_be_erased() -> None:
 
 
 def test_guarantee_7_a_closed_hold_or_erasure_leaves_no_name_in_the_log() -> None:
-    """The fact that ends it takes the one that names the person and the reason."""
+    """The closing fact erases the fact that contains the name and the reason."""
     line = Pipeline()
     line.say(close_person(line.say(hold_person("zz-ann", reason="zz-why", agents=["zz-bot"]))))
     line.say(close_person(line.say(erase_person("zz-ann"))))
@@ -88,7 +88,7 @@ def test_guarantee_7_a_closed_hold_or_erasure_leaves_no_name_in_the_log() -> Non
 
 
 def test_guarantee_8_a_hold_does_not_protect_a_user_with_the_same_name_in_another_tenant() -> None:
-    """Tenants share slots. A hold of their own tenant still keeps it, behind the other one."""
+    """Tenants share slots. A hold in the user's own tenant still applies, even if it was placed after the other."""
     line = Pipeline()
     space = line.say(create_space("support"), tenant="bolt")
     first, second = (line.say(create_session(space, "support", participants=["ann"]), tenant="bolt") for _ in range(2))

@@ -1,4 +1,4 @@
-"""Erasure: what goes, what stays, and that a verifier walks across the hole."""
+"""What an erasure removes and keeps, and that chains still verify across the gap."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ pytestmark = pytest.mark.unit
 
 
 def left(story: Story) -> list[FactRecord]:
-    """Return the records that compaction leaves: those without a null record."""
+    """Return the records that survive compaction, which are those without a tombstone."""
     gone = {
         fact_key(fact.stream, took.version)
         for fact, _ in story.log
@@ -56,7 +56,7 @@ def left(story: Story) -> list[FactRecord]:
 
 
 def taken(records: list[FactRecord]) -> Iterator[tuple[str, Took]]:
-    """Yield what the erasures in these records took."""
+    """Yield the entries of the facts that these records erased."""
     for record in records:
         fact = decode_fact(record)
         if isinstance(fact.payload, Erased):
@@ -65,7 +65,7 @@ def taken(records: list[FactRecord]) -> Iterator[tuple[str, Took]]:
 
 
 def walk(story: Story) -> None:
-    """Walk every stream's chain, and the ordinals of every slot, over what compaction leaves."""
+    """Verify every stream's chain and every slot's ordinals on the compacted log."""
     records = left(story)
     links: dict[str, dict[int, bytes]] = {}
     chains: dict[str, dict[int, str]] = {}
@@ -102,7 +102,7 @@ def where(story: Story) -> tuple[str, str]:
 
 
 def erase(story: Story, kind: str, identifier: str, entry: str | None = None) -> Erased:
-    """Have the eraser take a range."""
+    """Run one range erasure, and return its payload."""
     story.when(erase_range(kind, identifier, entry), by="worker/eraser")  # type: ignore[arg-type]
     (fact,) = story.facts
     assert isinstance(fact.payload, Erased)
@@ -110,7 +110,6 @@ def erase(story: Story, kind: str, identifier: str, entry: str | None = None) ->
 
 
 def test_guarantee_7_chains_verify_across_every_kind_of_erasure() -> None:
-    """Memories, messages, events, sessions, spaces: what `Erased` keeps closes versions, links and ordinals."""
     story = session()
     space, identifier = where(story)
     story.when(add_memory()).when(add_message("a")).when(add_message("b")).when(add_memory("kept"))
@@ -129,7 +128,7 @@ def test_guarantee_7_chains_verify_across_every_kind_of_erasure() -> None:
 
 
 def test_guarantee_1_versions_and_ordinals_continue_after_an_erasure() -> None:
-    """`Erased` is itself a fact of the stream: nothing is numbered twice."""
+    """`Erased` is itself a fact of the stream, so no number is used twice."""
     story = given(add_memory(), add_memory())
     story.when(delete_memory(story.id("memory", 0))).when(add_memory())
     assert [fact.ordinal for fact, _ in story.log] == [0, 1, 2, 3]
@@ -137,7 +136,7 @@ def test_guarantee_1_versions_and_ordinals_continue_after_an_erasure() -> None:
 
 
 def test_an_erased_record_keeps_version_ordinal_link_subject_and_command() -> None:
-    """Version, ordinal, link, subject; while the command is in the window also its id, the index and the time."""
+    """The command id, index and time are kept only while the command is in the idempotency window."""
     story = session(events=2)
     space, identifier = where(story)
     fact = story.facts[1]
@@ -151,14 +150,14 @@ def test_an_erased_record_keeps_version_ordinal_link_subject_and_command() -> No
 
 
 def test_an_erased_record_keeps_no_command_id_of_a_worker() -> None:
-    """Their commands are not in the window."""
+    """Workers' commands are not in the idempotency window."""
     story = given(add_memory()).when(lambda s: update_memory(s.id("memory"), content="x"), by="worker/import")
     story.when(lambda s: delete_memory(s.id("memory")))
     assert [t.command for t in story.only(MemoryErased).took] == ["command-1", None]
 
 
 def test_a_memory_with_very_many_facts_is_erased_in_bounded_steps() -> None:
-    """At most 500 facts a command: the hiding fact, then ranges from the lowest version up, until a closing one."""
+    """Each command erases at most 500 facts."""
     count = 2 * ERASE_LIMIT + 1
     story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * count)
     memory = story.id("memory")
@@ -175,7 +174,6 @@ def test_a_memory_with_very_many_facts_is_erased_in_bounded_steps() -> None:
 
 
 def test_a_memory_with_exactly_the_limit_of_facts_is_erased_at_once() -> None:
-    """500 facts and their null records are bounded work."""
     story = given(add_memory(), *[lambda s: update_memory(s.id("memory"), content="x")] * (ERASE_LIMIT - 1))
     story.when(lambda s: delete_memory(s.id("memory"))).then(MemoryErased)
     assert story.only(MemoryErased).ended
@@ -185,7 +183,6 @@ def test_a_memory_with_exactly_the_limit_of_facts_is_erased_at_once() -> None:
 
 
 def test_an_event_is_erased_only_when_hidden() -> None:
-    """What readers see is not taken; what never was is not there."""
     story = session()
     _, identifier = where(story)
     story.when(erase_range("session", identifier, "event/0"), by="worker/eraser").refused(Reason.NOT_HIDDEN)
@@ -196,7 +193,7 @@ def test_an_event_is_erased_only_when_hidden() -> None:
 
 
 def test_erasing_an_event_leaves_the_rest_of_the_session_unchanged() -> None:
-    """Counts, tokens, next number and version are absolute values in `Erased`, and the rest is not touched."""
+    """`Erased` records the counts, tokens, next number and version as absolute values."""
     story = session()
     space, identifier = where(story)
     story.when(update_session(space, identifier, metadata={})).when(delete_event(space, identifier, 1))
@@ -213,7 +210,6 @@ def test_erasing_an_event_leaves_the_rest_of_the_session_unchanged() -> None:
 
 
 def test_an_event_with_too_many_facts_for_one_command_is_erased_in_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first range takes its token too, and the next one still goes on."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = session(events=2)
     space, identifier = where(story)
@@ -229,7 +225,6 @@ def test_an_event_with_too_many_facts_for_one_command_is_erased_in_ranges(monkey
 
 
 def test_a_session_is_erased_in_ranges_until_only_its_id_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In between nothing about it can be decided; at the end only its name is left."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 3)
     story = session(events=5)
     space, identifier = where(story)
@@ -249,9 +244,9 @@ def test_a_session_is_erased_in_ranges_until_only_its_id_is_left(monkeypatch: py
 
 
 def test_a_session_is_closed_even_if_an_events_erasure_removed_its_last_fact(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A sweep and the eraser meet: the event's erasure leaves nothing to take, and the next range closes the session.
+    """When a sweep and the eraser overlap, the next range has nothing to erase, but must still close the session.
 
-    Refused, it would be proposed for ever, and the log would never forget that there was something to do.
+    If it were rejected, the eraser would propose it forever.
     """
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 4)
     story = session(events=3)
@@ -275,7 +270,7 @@ def test_a_session_is_closed_even_if_an_events_erasure_removed_its_last_fact(mon
 
 
 def test_a_partly_erased_session_keeps_no_names_in_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who folds only what is left knows no more than who saw everything."""
+    """The state must be the same whether it is built from the full log or the compacted one."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = session()
     space, identifier = where(story)
@@ -289,7 +284,6 @@ def test_a_partly_erased_session_keeps_no_names_in_its_state(monkeypatch: pytest
 
 
 def test_a_partly_erased_memory_or_space_keeps_no_owner_or_key(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The marks of owner and key go with the first range."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 1)
     story = given(create_space(deduplication_key="K"), add_memory())
     memory, space = story.id("memory"), story.id("space")
@@ -302,7 +296,7 @@ def test_a_partly_erased_memory_or_space_keeps_no_owner_or_key(monkeypatch: pyte
 
 @pytest.mark.parametrize("limit", [1, 500])
 def test_a_key_is_freed_although_compaction_removed_the_deletion(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    """Where the cleaner has taken the deletion, not yet the creation, `Erased` frees a key that none has taken."""
+    """If compaction has removed the deletion but not the creation, `Erased` frees the key unless it was taken again."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = given(create_space(deduplication_key="K"))
     space = story.id("space")
@@ -323,7 +317,6 @@ def test_a_key_is_freed_although_compaction_removed_the_deletion(monkeypatch: py
 
 
 def test_guarantee_7_no_caller_text_is_left_in_the_log_after_everything_is_erased() -> None:
-    """After everything has been erased, no text of the story is left in any record."""
     story = given(create_space("a-user", description="a-desc", deduplication_key="a-key"))
     space = story.id("space")
     story.when(create_session(space, "a-user", participants=["a-person"], metadata={"m": "a-meta"}))

@@ -1,4 +1,4 @@
-"""What the inbox takes, and what it refuses with which reason."""
+"""What the inbox accepts, and the reasons for which it rejects an event."""
 
 import base64
 import json
@@ -120,7 +120,7 @@ def test_an_unknown_charset_is_refused(charset):
 
 
 def list_wrong_values(schema, definitions, depth=0):
-    """Yield values for a schema that have a name somewhere in them, as a text or as a key."""
+    """Yield invalid values for a schema that contain a name, as a string or as a key."""
     schema = definitions.get(schema.get("$ref", "").rpartition("/")[2], schema)
     yield from ("zora", {"zora": "zora"}, {"zora": {"zora": ["zora"]}}, "zora" * 2_000)
     inner = [*schema.get("anyOf", ()), *schema.get("oneOf", ())]
@@ -139,7 +139,8 @@ def test_no_reason_quotes_a_wrong_value(kind):
         with pytest.raises(ValidationError) as refusal:
             COMMANDS[kind].model_validate(wrong | {"zora": 1} if isinstance(wrong, dict) else wrong)
         errors = {error["loc"]: error for error in refusal.value.errors()}
-        # Any of them is the first if the rest of the command is right, except that a key is checked before its value.
+        # Any of these errors could come first in an otherwise valid command, except that a key is checked before its
+        # value.
         for error in [error for where, error in errors.items() if (*where, "[key]") not in errors]:
             assert "zora" not in explain(SimpleNamespace(errors=lambda error=error, **_: [error]))
 
@@ -157,7 +158,7 @@ def test_a_valid_command_that_agents_may_not_send_is_refused(kind, target, parts
 
 
 def test_the_list_of_commands_that_agents_may_send_is_fixed():
-    """A command is the server's unless its class says otherwise, so this list grows only on purpose."""
+    """Commands are reserved for the server by default, so this list grows only on purpose."""
     assert {command.__name__ for command in COMMANDS.values() if command.SENDER == "agent"} == {
         *("CreateSpace", "UpdateSpace", "DeleteSpace", "CreateSession", "UpdateSession", "DeleteSession"),
         *("AddEvent", "AppendEvents", "UpdateEvents", "DeleteEvent", "CompleteExtraction", "EraseOwner"),

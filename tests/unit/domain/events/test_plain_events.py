@@ -1,4 +1,4 @@
-"""The events in the words of the HTTP API: the commands that they become, their errors, and how a reply is linked."""
+"""Events in the vocabulary of the HTTP API: the commands that they become, their errors, and how replies are linked."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""JSON: kept verbatim, compared canonically, refused where it could not be written again."""
+"""JSON is stored verbatim, compared canonically, and rejected if it could not be written again."""
 
 from __future__ import annotations
 
@@ -39,7 +39,6 @@ PLAIN = _nested(st.none() | st.booleans() | WHOLE | TEXT)
 @given(value=VALUES)
 @settings(deadline=None, print_blob=True)
 def test_values_round_trip_in_both_encodings(value: Any) -> None:
-    """Bytes to value to bytes is the identity, for both spellings."""
     assert loads(dumps(value)) == value
     assert dumps(loads(dumps(value))) == dumps(value)
     assert canonical(loads(canonical(value))) == canonical(value)
@@ -49,12 +48,10 @@ def test_values_round_trip_in_both_encodings(value: Any) -> None:
 @given(value=PLAIN)
 @settings(max_examples=scale_examples(200), deadline=None, print_blob=True)
 def test_both_encoders_give_the_same_bytes_for_values_without_fractions(value: Any) -> None:
-    """The faster one may stand for the other there: the same bytes."""
     assert dumps_without_fractions(value) == dumps(value)
 
 
 def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
-    """A ValueError from both."""
     for encode in (dumps_without_fractions, dumps):
         with pytest.raises(ValueError, match="surrogate"):
             encode({"ce_id": "\ud800"})
@@ -63,14 +60,12 @@ def test_neither_encoder_writes_half_a_surrogate_pair() -> None:
 @given(fields=st.dictionaries(TEXT, VALUES, min_size=2), data=st.data())
 @settings(max_examples=scale_examples(50), deadline=None, print_blob=True)
 def test_key_order_is_preserved_but_ignored_in_comparisons(fields: dict[str, Any], data: st.DataObject) -> None:
-    """Compact text has the caller's order, canonical bytes have none."""
     other = {key: fields[key] for key in data.draw(st.permutations(list(fields)))}
     assert canonical(other) == canonical(fields)
     assert list(loads(dumps(other))) == list(other)
 
 
 def test_json_is_compact_unescaped_and_sorted_by_code_point() -> None:
-    """No spaces, no escapes, keys sorted by code point."""
     assert dumps({"b": "é\u2028", "a": [1, None]}) == '{"b":"é\u2028","a":[1,null]}'.encode()
     assert canonical({"é": 1, "z": {"b": 1, "a": 2}, "Z": 1}) == '{"Z":1,"z":{"a":2,"b":1},"é":1}'.encode()
 
@@ -84,14 +79,13 @@ def test_json_is_compact_unescaped_and_sorted_by_code_point() -> None:
     ids=repr,
 )  # fmt: skip
 def test_guarantee_10_json_that_cannot_round_trip_is_rejected(raw: bytes) -> None:
-    """No JSON, no number, half a surrogate pair, no UTF-8: a ValueError with a text."""
     with pytest.raises(ValueError, match=r"\w"):
         loads(raw)
 
 
 @pytest.mark.parametrize(("opening", "closing"), [("[", "]"), ('{"a":', "}")])
 def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> None:
-    """It is the same for every interpreter and caller, so a decision cannot depend on either."""
+    """The limit is the same for every interpreter and caller, so decisions cannot depend on either."""
 
     def nested(levels: int) -> str:
         return opening * levels + "1" + closing * levels
@@ -104,14 +98,13 @@ def test_guarantee_10_nesting_has_a_fixed_limit(opening: str, closing: str) -> N
 
 
 def test_malformed_headers_are_read_as_they_are() -> None:
-    """An audit says what is wrong with them; reading is no place to fail."""
+    """Reporting them is the audit's job, so reading must not fail."""
     assert headers('{"stream":"s","ce_id":"\\ud800"}') == {"stream": "s", "ce_id": "\ud800"}
     with pytest.raises(ValueError, match="Expecting"):
         headers("{")
 
 
 def test_the_deepest_allowed_metadata_survives_a_command_round_trip() -> None:
-    """The deepest metadata that a command may bring survives being written and read."""
     metadata = loads('{"a":' * (NESTING_LIMIT - 3) + "1" + "}" * (NESTING_LIMIT - 3))
     envelope = Envelope("c", "acme", "client/sb", 1, bytes(32), add_memory(metadata=metadata))
     assert decode_command(encode_command(envelope)) == envelope

@@ -1,4 +1,4 @@
-"""Secrets are masked, and code that only speaks of secrets is not. All keys here are made up."""
+"""Secrets are masked, but code that only mentions secrets is not. All keys here are made up."""
 
 from __future__ import annotations
 

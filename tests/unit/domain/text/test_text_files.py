@@ -1,4 +1,4 @@
-"""Files as people save them: read where they are clear, refused with cause and place where they are not."""
+"""Text files are read if their encoding is clear, and otherwise rejected with the cause and location."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TEXT = '{"name": "Zoë Müller"}\n{"name": "李"}'
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_detectable_encodings_and_all_line_endings_are_read(encoding: str, end: str) -> None:
-    """Also where the blocks of a file end in the middle of a character or of a line end."""
+    """This includes blocks that end in the middle of a character or a line ending."""
     raw = (TEXT + "\n").replace("\n", end).encode(encoding)
     assert text_of(raw) == TEXT
     for size in (4, 5, 7):
@@ -25,7 +25,7 @@ def test_detectable_encodings_and_all_line_endings_are_read(encoding: str, end: 
 
 
 def test_a_legacy_code_page_is_rejected_with_a_location_unless_it_is_specified() -> None:
-    """`ü` of one page is another letter in the next: nobody but the file's owner knows."""
+    """The same byte means different letters in different code pages, so guessing is unsafe."""
     raw = TEXT.partition("\n")[0].encode("cp1252")
     with pytest.raises(Malformed, match=r"line 1 is not UTF-8 at character 13.*save it as UTF-8") as refused:
         text_of(raw)

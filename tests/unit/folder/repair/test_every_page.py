@@ -39,7 +39,7 @@ STATE = (
     *("group", "role", "number", "withdrawn", "piece", "learned", "body", "type", "emitter", "description"),
     *("participants", "space", "lifecycle_strategies", "below", "what", "message_days", "memory_days", "total"),
 )
-"""The fields of rows that a stand-in must bring back. Versions, and the times of changes, may differ."""
+"""The row fields that a recovered record must have. Versions and change times may differ."""
 
 
 async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bool) -> None:
@@ -69,7 +69,7 @@ async def write_history(path: Path, seed: int, rounds: int, *, keep_commands: bo
 
 
 def query(folder: Path, sql: str) -> list[Any]:
-    """Ask SQLite itself."""
+    """Run a query directly in SQLite."""
     with closing(sqlite3.connect(folder / "mnemolog.db")) as database:
         return database.execute(sql).fetchall()
 
@@ -103,7 +103,7 @@ def list_pages(folder: Path) -> dict[tuple[str, str], list[int]]:
 
 
 def repair_damaged_copy(original: Path, damage: dict[int, bytes]) -> tuple[Path, RepairReport]:
-    """Overwrite bytes of a copy and repair that. The copy must stay as it is, and the result must verify."""
+    """Damage a copy and repair it. The copy must stay unchanged, and the result must verify."""
     damaged, repaired = original.with_name("damaged"), original.with_name("repaired")
     for folder in (damaged, repaired):
         shutil.rmtree(folder, ignore_errors=True)
@@ -118,12 +118,12 @@ def repair_damaged_copy(original: Path, damage: dict[int, bytes]) -> tuple[Path,
 
 
 def overwrite_pages(dice: random.Random, *numbers: int) -> dict[int, bytes]:
-    """Return the damage of bad sectors: zeros or noise."""
+    """Return pages of zeros or noise, like bad sectors."""
     return {(number - 1) * PAGE: dice.choice([bytes(PAGE), dice.randbytes(PAGE)]) for number in numbers}
 
 
 def check_losses_are_named(original: Path, repaired: Path, report: RepairReport) -> set[str]:
-    """Require that all streams have their facts, except those that the report names; return these."""
+    """Assert that only the streams listed in the report have lost facts, and return those streams."""
     named, after = {loss.stream for loss in report.streams}, read_facts(repaired)
     for key, (headers, value) in read_facts(original).items():
         if key.rpartition("@")[0] not in named:
@@ -133,7 +133,7 @@ def check_losses_are_named(original: Path, repaired: Path, report: RepairReport)
 
 
 def check_state_is_back(original: Path, repaired: Path) -> None:
-    """Require the same state. Only a credential cannot be made from its row, and none may come back."""
+    """Assert that the state is unchanged, except for lost credentials, which cannot be rebuilt from their rows."""
     before, after = read_state(original), read_state(repaired)
     lost_credentials = {key for key in before.keys() - after.keys() if key.split("/")[-2] in {"client", "token"}}
     assert {key: row for key, row in before.items() if key not in lost_credentials} == after
@@ -141,13 +141,13 @@ def check_state_is_back(original: Path, repaired: Path) -> None:
 
 
 SEEDS = [3]
-"""This world learns, undoes and erases much. Put others here to try more."""
+"""This seed gives much learning, undoing and erasing. Add seeds to try more."""
 ROUNDS = 120
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_damage_outside_the_facts_table_loses_nothing(tmp_path: Path, seed: int) -> None:
-    """The schema, the inner pages of every tree, and a leaf of every other table and index."""
+    """Damages the schema, the inner pages of every tree, and a leaf of every other table and index."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS // 2, keep_commands=False))
     for (table, kind), pages in list_pages(original).items():
@@ -162,7 +162,7 @@ def test_damage_outside_the_facts_table_loses_nothing(tmp_path: Path, seed: int)
 @pytest.mark.parametrize("keep_commands", [True, False], ids=["commands kept", "commands expired"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_state_survives_the_loss_of_any_page_of_facts(tmp_path: Path, seed: int, *, keep_commands: bool) -> None:
-    """Commands bring facts back exactly, and the views bring back what the others had led to."""
+    """Facts are rebuilt exactly from their commands, or else recovered from the views."""
     original, dice, replayed = tmp_path / "original", random.Random(seed), 0
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=keep_commands))
     pages = list_pages(original)
@@ -189,7 +189,7 @@ def test_facts_lost_together_with_their_index_are_recovered_from_the_views(tmp_p
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_after_widespread_damage_the_report_lists_what_differs(tmp_path: Path, seed: int) -> None:
-    """A tenth of all pages is gone, so that log, index and views lose parts at once."""
+    """A tenth of all pages is lost, so the log, index and views are damaged at once."""
     original, dice = tmp_path / "original", random.Random(seed)
     asyncio.run(write_history(original, seed, ROUNDS, keep_commands=bool(seed % 2)))
     count = (original / "mnemolog.db").stat().st_size // PAGE

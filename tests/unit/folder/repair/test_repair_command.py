@@ -1,4 +1,4 @@
-"""What a user sees of a damaged folder: errors name `mnemolog repair`, and that saves what there is."""
+"""Errors from a damaged folder suggest `mnemolog repair`, which saves what it can."""
 
 from __future__ import annotations
 
@@ -65,14 +65,14 @@ def list_texts(folder: str) -> set[str]:
 
 
 def execute(sql: str) -> list[object]:
-    """Read or change the closed folder's database with SQLite itself."""
+    """Run SQL directly on the closed folder's database."""
     with closing(sqlite3.connect("closed/mnemolog.db", isolation_level=None)) as database:
         database.execute("PRAGMA secure_delete=ON")
         return database.execute(sql).fetchall()
 
 
 def zero_pages(*marks: bytes) -> None:
-    """Overwrite the pages of the closed folder that have all these bytes."""
+    """Zero the pages of the closed folder that contain all of these byte strings."""
     content = Path("closed/mnemolog.db").read_bytes()
     pages = [content[start : start + PAGE] for start in range(0, len(content), PAGE)]
     damaged = [bytes(PAGE) if all(mark in page for mark in marks) else page for page in pages]
@@ -114,7 +114,6 @@ def test_an_intact_folder_is_copied_with_its_key_and_settings(repair: Callable[.
 
 
 def test_errors_suggest_a_repair_and_a_failed_rebuild_keeps_the_views(capsys: pytest.CaptureFixture[str]) -> None:
-    """None of these commands ends in an exception."""
     zero_pages(b"Note 15.", b'"salt"')
     rows = execute("SELECT * FROM view_rows")
     for command in (
@@ -131,7 +130,7 @@ def test_errors_suggest_a_repair_and_a_failed_rebuild_keeps_the_views(capsys: py
 
 
 def test_a_read_that_hits_a_damaged_page_suggests_a_repair(caplog: pytest.LogCaptureFixture) -> None:
-    """One page is of the log and one of the views. Opening the folder needs neither."""
+    """One page belongs to the log and one to the views. Opening the folder reads neither."""
     with Memory("closed") as memory:
         early = memory.list()[0]
         memory.add_many([{"text": f"Later {number}"} for number in range(200)], user="ann")
@@ -172,7 +171,10 @@ def test_a_changed_byte_is_detected_and_corrected(repair: Callable[..., str]) ->
 
 
 def test_a_replayed_message_does_not_take_the_place_of_one_whose_command_is_gone(repair: Callable[..., str]) -> None:
-    """An erasure empties the command of "second", and the gap that stays hides from the chain what filled its start."""
+    """An erasure empties the command of "second".
+
+    The remaining gap prevents the chain from detecting a wrong replay.
+    """
     with Memory("closed") as memory:
         talk = memory.conversation("trip", user="ann")
         _, _, erased = talk.add_many([{"role": "user", "text": text} for text in ("first", "second", "erased")])
@@ -216,7 +218,7 @@ def test_a_truncated_file_is_repaired_with_the_pages_that_it_still_has(
     "start", [0, 32 + 3 * (24 + PAGE), 32 + 3 * (24 + PAGE) + 100], ids=["header", "frame", "page"]
 )
 def test_damage_in_the_write_ahead_log_does_not_lose_later_commits(repair: Callable[..., str], start: int) -> None:
-    """SQLite would drop them all, and with them the erasure."""
+    """SQLite would drop all of them, including the erasure."""
     with Path("killed/mnemolog.db-wal").open("r+b") as log:
         log.seek(start)
         log.write(bytes(range(1, 33)))
@@ -226,14 +228,12 @@ def test_damage_in_the_write_ahead_log_does_not_lose_later_commits(repair: Calla
 
 @pytest.mark.parametrize("name", ["token.key", "settings.json", "tenant.sha256", "usage-erasures", "sequencing.lock"])
 def test_a_damaged_auxiliary_file_loses_no_memory(repair: Callable[..., str], name: str) -> None:
-    """Those that cannot be made again are named."""
     Path("closed", name).write_bytes(b"\xff\x00noise")
     assert (f"lost: {name}" in repair("closed")) == (name in {"token.key", "settings.json", "tenant.sha256"})
     assert list_texts("new") == NOTES
 
 
 def test_an_impossible_repair_is_refused_and_leaves_no_files(capsys: pytest.CaptureFixture[str]) -> None:
-    """A folder in use, a target that is taken or inside it, no folder, and a file of noise."""
 
     def refuse(target: str, folder: str) -> str:
         assert main(["repair", target, "--data", folder]) == 1

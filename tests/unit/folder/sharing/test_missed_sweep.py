@@ -1,4 +1,4 @@
-"""A folder that only short programs open gets its retention, and no call fails for it."""
+"""Retention also runs in a folder that only short-lived programs open, and never makes a call fail."""
 
 import asyncio
 import json
