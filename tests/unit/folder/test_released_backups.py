@@ -62,7 +62,7 @@ def test_a_released_backup_is_restored_with_its_released_list(run: Run, release:
     check_folder(run, RESTORED, ["Bob likes tea."])
 
 
-def test_a_released_folder_opens_and_its_new_list_fits_its_released_backup(run: Run) -> None:
+def test_a_released_folder_opens_and_its_new_erasure_list_works_with_its_released_backup(run: Run) -> None:
     """The new list replaces the released one, which the list of another log does not."""
     check_folder(run, FOLDER, ["Bob likes tea.", "Bob came later."])
     assert run("clients", "create", "--tenant", "acme", where=Path("other")).code == 0

@@ -41,7 +41,7 @@ def query(sql):
         return database.execute(sql).fetchone()[0]
 
 
-def test_a_folders_decisions_outlast_their_memories(run, release):
+def test_a_folders_decisions_survive_the_erasure_of_their_memories(run, release):
     assert query("PRAGMA user_version") == FORMATS[release]
     assert find_files(FOLDER, HOME.encode())
 
@@ -65,7 +65,7 @@ def test_a_request_to_forget_reaches_a_memory_that_was_tagged_before_the_upgrade
 
 
 @pytest.mark.parametrize("fate", ["stored", "chat erased", "memory erased", "undone", "undone and erased"])
-def test_a_request_from_after_the_backup_holds_in_a_restore_unless_it_was_undone(run, fate):
+def test_a_request_to_forget_made_after_the_backup_applies_to_a_restore_unless_it_was_undone(run, fate):
     assert run("erasures", "list", "list.jsonl", where=FOLDER).code == 0
     with Memory(FOLDER) as memory:
         person = memory.for_user("forgets")
@@ -86,7 +86,7 @@ def test_a_request_from_after_the_backup_holds_in_a_restore_unless_it_was_undone
     assert run("audit", "verify", where=RESTORED).code == 0
 
 
-def test_an_old_list_does_not_overrule_a_log_that_knows_the_request(run):
+def test_an_old_list_does_not_override_a_log_that_already_has_the_request(run):
     assert run("erasures", "list", "list.jsonl", where=FOLDER).code == 0
     with Memory(FOLDER) as memory:
         memory.restore(memory.list(user="forgets", retired=True)[0].id)

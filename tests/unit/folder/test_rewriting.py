@@ -61,7 +61,9 @@ def rewrites(monkeypatch):
     return done
 
 
-def test_guarantee_7_a_large_folder_is_rewritten_at_its_closing_and_not_at_a_guests_exit(folder, rewrites, monkeypatch):
+def test_guarantee_7_a_large_folder_is_rewritten_when_it_is_closed_and_not_when_a_guest_exits(
+    folder, rewrites, monkeypatch
+):
     monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
     with Memory(folder) as memory:
         guest = subprocess.run([sys.executable, "-c", GUEST, folder], capture_output=True, text=True, check=True)
@@ -92,7 +94,7 @@ def test_the_last_program_closes_a_large_folder_without_a_warning(folder, rewrit
     assert (len(rewrites), caplog.text) == (1, "")
 
 
-def test_guarantee_7_the_next_program_rewrites_what_a_killed_holder_has_put_off(folder, rewrites):
+def test_guarantee_7_the_next_program_finishes_a_rewrite_that_a_killed_holder_postponed(folder, rewrites):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", LARGE_HOLDER, folder], **pipes) as holder:
         try:

@@ -82,7 +82,7 @@ def test_an_edit_is_noticed(scene: Path, tmp_path: Path, change: tampering.Chang
         assert found.facts if change not in tampering.OF_THE_VIEWS else found.views, what
 
 
-def test_an_edited_row_is_refused_and_made_anew_at_the_next_start(scene: Path, tmp_path: Path) -> None:
+def test_an_edited_row_is_refused_and_rebuilt_at_the_next_start(scene: Path, tmp_path: Path) -> None:
     """By its key, in a list and in a filter; reads of others are answered."""
     path = tmp_path / "mnemolog.db"
     shutil.copy(scene, path)
@@ -135,7 +135,7 @@ def test_the_check_keeps_to_its_cpu_share(scene: Path, tmp_path: Path) -> None:
     assert worked < 0.15 * wall
 
 
-def test_nothing_differs_while_others_write(tmp_path: Path) -> None:
+def test_concurrent_writes_are_not_reported_as_differences(tmp_path: Path) -> None:
     """Rounds go on beside writes, changes and erasures, also of conversations that are longer than a step."""
     folder = FolderFiles(tmp_path)
     core = LogLoop(folder, Rules())

@@ -68,7 +68,7 @@ def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_pat
 
 
 @posix
-def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path) -> None:
+def test_another_process_does_not_truncate_the_index_of_a_log_in_use(tmp_path: Path) -> None:
     """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
     if not hasattr(pytest.importorskip("fcntl"), "F_OFD_SETLK"):
         pytest.skip("this Python has no locks that outlast the closing of another descriptor")
@@ -97,7 +97,7 @@ def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
     assert len(list(Path("/dev/fd").iterdir())) <= descriptors
 
 
-def test_a_connection_of_the_program_itself_keeps_its_locks(tmp_path: Path) -> None:
+def test_the_programs_own_connection_keeps_its_locks(tmp_path: Path) -> None:
     """Closing the descriptors of our own locks would drop them."""
     folder = FolderFiles(tmp_path)
     with closing(sqlite3.connect(folder.database)) as own:
@@ -126,7 +126,7 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
 
 @posix
 @pytest.mark.parametrize("thread", ["mnemolog-vectors", "mnemolog-usage", "mnemolog-self-check"])
-def test_a_log_that_is_deleted_while_a_thread_connects_is_no_crash(
+def test_deleting_the_log_while_a_thread_connects_causes_no_crash(
     tmp_path: Path, thread: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """These threads connect after the folder has been opened, and SQLite tells them of a failing disk."""

@@ -59,7 +59,7 @@ def test_after_the_clock_is_set_back_writes_and_reads_agree_on_what_has_expired(
 
 
 @pytest.mark.parametrize("ahead", [timedelta(hours=1), timedelta(days=3)])
-def test_a_memory_that_has_lost_its_key_does_not_return_with_the_clock(
+def test_a_memory_that_has_lost_its_key_does_not_return_when_the_clock_is_corrected(
     tmp_path: Path, ahead: timedelta, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It had expired by the wrong clock, and the retention worker had not come yet."""
@@ -94,7 +94,7 @@ def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("created", UNWRITABLE)
-def test_a_published_event_with_such_a_time_is_refused(created: str) -> None:
+def test_a_published_event_with_an_unrepresentable_time_is_refused(created: str) -> None:
     """`POST /commands` and the inbox read events with this function."""
     data = {"target": {"agent": "a", "invoker": "bob"}, "parts": [{"content": "jazz", "created": created}]}
     event = {"specversion": "1.0", "id": "1", "type": "memory.add-memory.v1", "source": "agent/a", "data": data}
@@ -102,7 +102,7 @@ def test_a_published_event_with_such_a_time_is_refused(created: str) -> None:
         cloud_event.read(event)
 
 
-def test_such_times_that_an_earlier_release_has_stored_are_readable(tmp_path: Path) -> None:
+def test_unrepresentable_times_stored_by_an_earlier_release_are_readable(tmp_path: Path) -> None:
     """They are shown as the first and the last time that there is, and the log still verifies."""
     owner = {"agent": "assistant", "invoker": "bob"}
     slot = slot_of_command("local", "", sample_commands.add_memory("jazz", **owner))

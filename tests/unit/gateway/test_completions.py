@@ -45,17 +45,17 @@ BODIES = {
 
 
 @pytest.mark.parametrize("form", BODIES)
-def test_an_answer_keeps_its_words(form):
+def test_an_answers_text_is_read_from_every_form_of_stream(form):
     completion = read(BODIES[form])
     assert (completion.has_ended, completion.has_answer, completion.get_reply()["content"]) == (True, True, "Green.")
 
 
 @pytest.mark.parametrize("reason", ["error", "abort", "insufficient_system_resource"])
-def test_a_finish_reason_may_be_a_failure(reason):
+def test_some_finish_reasons_mean_failure(reason):
     assert read(FIRST + format_event({}, reason) + USAGE + DONE).has_failed
 
 
-def test_a_broken_connection_ends_an_answer_only_after_a_finish_reason_that_means_it():
+def test_a_broken_connection_completes_an_answer_only_after_a_final_finish_reason():
     assert read(FIRST + STOP, is_clean=False).has_ended
     assert not read(STOPPED_PIECES, is_clean=False).has_ended
     assert not read(STOP + FIRST).has_ended
@@ -64,5 +64,5 @@ def test_a_broken_connection_ends_an_answer_only_after_a_finish_reason_that_mean
 @pytest.mark.parametrize(
     "body", [b"", b"<html>Sign in</html>", b'{"answer": "Green."}', DONE, format_event({"words": "Green."}) + DONE]
 )
-def test_a_body_of_another_form_has_no_answer(body):
+def test_an_unrecognized_body_has_no_answer(body):
     assert not read(body).has_answer

@@ -88,7 +88,7 @@ def checked(response: Any) -> Any:
         "/" + "x" * 5_000,
     ],
 )
-def test_a_path_that_leads_nowhere_is_404_without_a_redirect(path: str) -> None:
+def test_an_unknown_path_is_404_without_a_redirect(path: str) -> None:
     """Slashes are exact on both faces, and the 404 has a body in the shape of its face."""
     response = Server().send("GET", path)
     assert response.status_code == 404
@@ -105,13 +105,13 @@ def test_a_path_that_leads_nowhere_is_404_without_a_redirect(path: str) -> None:
         ("/openai/v1/responses", "Chat Completions"),
     ],
 )
-def test_an_unknown_route_names_the_docs(path: str, advice: str) -> None:
+def test_an_unknown_route_points_to_the_docs(path: str, advice: str) -> None:
     text = Server().send("GET", path).text
     assert advice in text
     assert "/docs" in text
 
 
-def test_our_own_fields_on_saps_route_lead_to_our_own_route() -> None:
+def test_native_fields_on_the_sap_route_point_to_the_native_route() -> None:
     server = Server()
     assert "use /memories" in server.sap("POST", "/v1/memories", json={"text": "Likes tea.", "user": "ada"}).text
     assert "use /memories" in server.sap("POST", "/v1/memories/search", json={"query": "drinks", "user": "ada"}).text
@@ -123,7 +123,7 @@ def test_our_own_fields_on_saps_route_lead_to_our_own_route() -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "OPTIONS", "TRACE", "FOO"])
-def test_a_method_that_is_not_there_is_405(method: str) -> None:
+def test_an_unsupported_method_is_405(method: str) -> None:
     """The 405 has a body, and names all methods of the path."""
     for path, allowed in (("/v1/memories", {"GET", "HEAD", "POST"}), (SPACE, {"GET", "HEAD", "PATCH", "DELETE"})):
         response = Server().send(method, path)
@@ -219,7 +219,7 @@ def test_head_is_served() -> None:
         b"{}{}",
     ],
 )
-def test_a_body_that_is_no_json_object_is_a_mistake_of_the_caller(content: bytes) -> None:
+def test_a_body_that_is_not_a_json_object_is_a_client_error(content: bytes) -> None:
     """Broken JSON, broken UTF-8, numbers without bound, half surrogates, deep nesting: 400 or 422, nothing stored."""
     server = Server(no_auth=True)
     for method, path in BODIES:
@@ -230,7 +230,7 @@ def test_a_body_that_is_no_json_object_is_a_mistake_of_the_caller(content: bytes
     assert server.world.envelopes == []
 
 
-def test_nesting_is_kept_to_its_limit() -> None:
+def test_json_nesting_is_limited_to_100_levels() -> None:
     """A hundred levels are kept verbatim."""
     server = Server(no_auth=True)
     metadata: dict[str, Any] = {}
@@ -241,7 +241,7 @@ def test_nesting_is_kept_to_its_limit() -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), BODIES)
-def test_a_body_that_is_too_large_is_refused_in_time(method: str, path: str) -> None:
+def test_a_body_that_is_too_large_is_refused(method: str, path: str) -> None:
     """400 on `/v1` and 422 on `/api/v2`, never 413 there: that would be sent again ten times."""
     server = Server(no_auth=True, max_body=1_000)
     response = server.send(method, path, content=b'{"content": "' + b"x" * 2_000 + b'"}')
@@ -251,7 +251,7 @@ def test_a_body_that_is_too_large_is_refused_in_time(method: str, path: str) -> 
 
 
 @pytest.mark.parametrize("declared", [b"99999999999", b"9" * 30, b"nonsense", b"-1"])
-def test_a_declared_length_is_believed_only_if_it_is_too_large(declared: bytes) -> None:
+def test_a_declared_length_is_trusted_only_if_it_is_too_large(declared: bytes) -> None:
     """A body announced beyond all measure is refused unread; a length that is none does no harm."""
     status, _ = raw(Server(no_auth=True), "POST", "/v1/memories", [(b"content-length", declared)], [b"{}"])
     assert status == 400
@@ -298,7 +298,7 @@ def test_no_query_and_no_header_causes_a_500(path: str, query: bytes, headers: l
 # ---- health and pages ------------------------------------------------------------------------------------------------
 
 
-def test_health_says_what_is_missing() -> None:
+def test_the_readiness_check_lists_what_is_missing() -> None:
     """Live as long as the process runs, ready when nothing is missing."""
     server = Server()
     assert server.send("GET", "/health/live").json() == {"status": "live"}
@@ -311,7 +311,7 @@ def test_health_says_what_is_missing() -> None:
     assert server.send("GET", "/health/live").status_code == 200
 
 
-def test_every_route_is_in_the_document_and_every_entry_is_a_route() -> None:
+def test_the_openapi_document_lists_exactly_the_served_routes() -> None:
     """The document is made from the table that the routes are made from; this says so from outside."""
     server = Server()
     document = server.send("GET", "/openapi.json").json()
@@ -340,7 +340,7 @@ def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
         assert names == set(re.findall(r"{(\w+)}", path))
 
 
-def test_each_response_has_a_schema_of_its_own_name_and_an_example_of_that_form() -> None:
+def test_each_response_schema_has_a_unique_name_and_valid_examples() -> None:
     """Two schemas of one name would describe each other's responses."""
     document = Server().send("GET", "/openapi.json").json()
     assert EXAMPLES.keys() <= document["components"]["schemas"].keys()
@@ -350,7 +350,7 @@ def test_each_response_has_a_schema_of_its_own_name_and_an_example_of_that_form(
             assert [str(error) for error in form.iter_errors(example)] == [], name
 
 
-def test_every_example_of_the_document_is_accepted() -> None:
+def test_every_example_in_the_openapi_document_is_accepted() -> None:
     """What the document shows works: each body example gets its status or, where its target is missing, 404."""
     for operation in operations():
         if operation.body is None or operation.path.startswith("/people"):  # nobody is in this little world
@@ -431,7 +431,7 @@ def raw(
     return sent[0]["status"], b"".join(message.get("body", b"") for message in sent[1:])
 
 
-def test_the_ids_of_operations_stay_as_published() -> None:
+def test_published_operation_ids_stay_the_same() -> None:
     """Generated clients name their functions after them; new operations bring new ones, none is used twice."""
     ids = {f"{operation.method} {operation.path}": operation.operation_id for operation in operations()}
     published = json.loads((Path(__file__).parents[2] / "golden" / "operation-ids.json").read_bytes())
@@ -439,7 +439,7 @@ def test_the_ids_of_operations_stay_as_published() -> None:
     assert len(set(ids.values())) == len(ids)
 
 
-def test_a_browser_is_shown_whether_the_server_is_ready() -> None:
+def test_the_start_page_shows_whether_the_server_is_ready() -> None:
     """The page needs nothing else, leads to the documentation, and shows what a reason says as text."""
     server = Server()
     page = server.send("GET", "/")

@@ -56,7 +56,7 @@ async def figures() -> bytes:
 MEMORY = {"agentID": "a", "invokerID": "b", "content": "tea"}
 
 
-def test_a_request_is_named_by_its_route() -> None:
+def test_a_request_is_labelled_by_its_route_template() -> None:
     """An id in a path, and a path or method that there is not, become no label; a write names its command."""
     seen, server = Seen(), Server(no_auth=True)
     app = MonitoringMiddleware(server.app, seen)

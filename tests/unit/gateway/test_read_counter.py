@@ -123,7 +123,7 @@ def test_records_that_could_not_be_written_are_retried() -> None:
     assert (again.actor, again.calls, recorder.dropped) == ("a", 2, 1)
 
 
-def test_texts_of_queries_are_kept_only_where_wanted() -> None:
+def test_query_texts_are_kept_only_if_configured() -> None:
     """The newest twenty, each once."""
     silent, telling = a_recorder(), a_recorder(queries=True)
     for recorder in (silent, telling):
@@ -133,7 +133,7 @@ def test_texts_of_queries_are_kept_only_where_wanted() -> None:
     assert taken(telling)[0].queries == tuple(f"query {n}" for n in range(5, 25))
 
 
-def test_what_is_forgotten_is_not_written_again() -> None:
+def test_erased_usage_is_not_written_again() -> None:
     """The next read of it begins anew."""
     recorder = a_recorder()
     recorder.record_read("acme", "a", "read", ANN, 1)

@@ -16,12 +16,12 @@ from mnemolog.service.errors import Failure, ServiceError, field_errors, invalid
 pytestmark = pytest.mark.unit
 
 
-def test_every_reason_has_a_status_on_each_face() -> None:
+def test_every_reason_has_a_status_on_each_api() -> None:
     """No refusal of the domain meets a gap in the table."""
     assert set(STATUS) == set(Reason) | set(Failure)
 
 
-def test_the_datarobot_face_never_answers_what_its_sdk_retries() -> None:
+def test_the_datarobot_api_never_returns_a_status_that_its_sdk_retries() -> None:
     """413, 429, 502, 503 and 504 would be retried ten times, writes too."""
     answered = {
         render_error(Problem(kind, "why"), "/api/v2/", {}).status_code
@@ -43,7 +43,7 @@ def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | 
     assert body == ({"detail": "why"} if speaks_datarobot(path) else expected)
 
 
-def test_mistakes_are_a_list_on_one_face_and_a_sentence_on_the_other() -> None:
+def test_validation_errors_are_a_list_on_api_v2_and_a_sentence_on_v1() -> None:
     """`/api/v2` gets FastAPI's shape, `/v1` a message that says where."""
     problem = invalid("must not be blank", "body", "agentID")
     assert json.loads(bytes(render_error(problem, "/api/v2/x/", {}).body)) == {
@@ -64,7 +64,7 @@ def test_field_errors_use_wire_names_and_echo_no_input() -> None:
     assert len(str(found)) < 2_000
 
 
-def test_a_flood_of_mistakes_is_cut() -> None:
+def test_validation_errors_are_truncated_to_twenty() -> None:
     """An answer stays small, however much is wrong."""
     problem = ServiceError(Reason.INVALID, fields=[{"type": "t", "loc": ["body", n], "msg": "m"} for n in range(500)])
     assert len(problem.fields) == 20

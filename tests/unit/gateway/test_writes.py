@@ -32,7 +32,7 @@ def test_guarantee_5_a_write_returns_its_command_id_and_position_in_headers() ->
     assert refused.headers["mnemolog-position"] == "5/0:2"
 
 
-def test_commands_are_random_unless_the_caller_names_them() -> None:
+def test_command_ids_are_random_unless_the_caller_sends_a_key() -> None:
     """With a key, the id hangs on tenant, principal and key; without, each is new. A secret is new each time."""
     server = Server()
     for headers in ({}, {}, {"idempotency-key": "k"}, {"idempotency-key": "k"}):
@@ -68,7 +68,7 @@ def test_only_a_valid_traceparent_is_passed_on(trace: str, kept: bool) -> None:
     assert server.world.envelopes[0].trace == (trace if kept else "")
 
 
-def test_a_late_outcome_names_the_command_and_what_to_do() -> None:
+def test_a_timeout_error_includes_the_command_id_and_how_to_retry() -> None:
     """504 on `/v1`, 500 on `/api/v2`."""
     world = World(late=True)
     server = Server(world)
@@ -140,7 +140,7 @@ def test_a_write_does_not_wait_for_a_position() -> None:
     assert server.world.looks == []
 
 
-def test_an_accepted_write_that_cannot_be_shown_is_not_called_refused() -> None:
+def test_an_accepted_write_that_cannot_be_read_back_is_not_reported_as_rejected() -> None:
     """The views going away between acceptance and answer: 504 or 500, and the text says not to repeat it."""
     server = Server(no_auth=True)
     decide = server.world.answer_as_usual
@@ -159,7 +159,7 @@ def test_an_accepted_write_that_cannot_be_shown_is_not_called_refused() -> None:
         assert response.headers["mnemolog-position"]
 
 
-def test_a_reused_key_names_its_command() -> None:
+def test_the_error_for_a_reused_key_includes_the_earlier_command_id() -> None:
     """The refusal says which command had the key before."""
     server = Server(World(answer=lambda _: Rejected(Reason.KEY_REUSED, "another body")))
     response = server.sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": "k"})

@@ -26,7 +26,7 @@ def sandbox(tmp_path):
     return Sandbox(tmp_path / "it's a $place")
 
 
-def test_other_settings_stay_and_come_back_byte_for_byte(sandbox):
+def test_other_settings_are_kept_and_restored_byte_for_byte(sandbox):
     original = json.dumps({"model": "x", "hooks": {"Stop": [{"hooks": [THEIRS]}]}}, indent=4, ensure_ascii=False) + "\n"
     target, path = sandbox.home / "dotfiles.json", sandbox.home / ".claude/settings.json"
     target.write_text(original, "utf-8")
@@ -51,7 +51,7 @@ def test_other_settings_stay_and_come_back_byte_for_byte(sandbox):
     assert (path.is_symlink(), target.stat().st_mode & 0o777) == (True, 0o640)
 
 
-def test_a_project_has_its_hooks_at_its_top(sandbox):
+def test_project_hooks_are_installed_at_the_project_root(sandbox):
     (sandbox.project / "src").mkdir()
     output = sandbox.mnemolog("hooks", "install", "codex", "--project", cwd=sandbox.project / "src")
     assert list(json.loads((sandbox.project / ".codex/hooks.json").read_bytes())["hooks"]) == EVENTS
@@ -71,7 +71,7 @@ def list_commands(path):
 
 
 @pytest.mark.parametrize("verb", ["install", "uninstall"])
-def test_the_hooks_of_an_earlier_release_leave_the_shared_settings(sandbox, verb):
+def test_an_earlier_releases_hooks_are_removed_from_the_shared_settings(sandbox, verb):
     tree = add_work_tree(sandbox)
     shared_paths = [top / ".claude/settings.json" for top in (sandbox.project, tree)]
     for path in shared_paths:
@@ -85,7 +85,7 @@ def test_the_hooks_of_an_earlier_release_leave_the_shared_settings(sandbox, verb
     assert (sandbox.project / ".claude/settings.local.json").exists() is (verb == "install")
 
 
-def test_a_repository_of_the_home_folder_is_no_project_of_all_below_it(sandbox):
+def test_a_repository_in_the_home_folder_is_not_the_project_of_all_its_subfolders(sandbox):
     folders = [sandbox.home / name for name in (".git", "notes", "taxes")]
     for folder in folders:
         folder.mkdir()
@@ -98,7 +98,7 @@ def test_a_repository_of_the_home_folder_is_no_project_of_all_below_it(sandbox):
 
 
 @pytest.mark.parametrize("shell", ["sh", "powershell"])
-def test_a_hook_runs_from_any_path_and_is_known_again(sandbox, shell):
+def test_a_hook_runs_from_any_path_and_can_be_uninstalled(sandbox, shell):
     if shell == "powershell" and not POWERSHELL:
         pytest.skip("PowerShell was not tried: there is no pwsh, and TEST_POWERSHELL names none")
     program = sandbox.home / 'Ann\u2019s "tools" (é) & `more`; #1' / "mnemolog"
@@ -129,7 +129,7 @@ def test_a_hook_runs_from_any_path_and_is_known_again(sandbox, shell):
         ("wombat", [], "requires a server"),
     ],
 )
-def test_a_wrong_token_file_is_refused_and_not_quoted(sandbox, content, options, cause):
+def test_an_invalid_token_file_is_refused_without_quoting_it(sandbox, content, options, cause):
     if content:
         (sandbox.project / "token").write_text(content)
     done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--token-file", "token", *options)

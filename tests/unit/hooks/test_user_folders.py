@@ -10,7 +10,7 @@ pytestmark = pytest.mark.unit
 
 @pytest.mark.parametrize("base", ["", "/elsewhere"])
 @pytest.mark.parametrize(("kind", "locate"), [("config", user_config_path), ("state", user_state_path)])
-def test_the_folder_is_that_of_platformdirs(monkeypatch, tmp_path, kind, locate, base):
+def test_the_folder_matches_platformdirs(monkeypatch, tmp_path, kind, locate, base):
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv(f"XDG_{kind.upper()}_HOME", base)
     assert locate_user_folder(kind) == locate("mnemolog", appauthor=False)

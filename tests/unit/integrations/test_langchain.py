@@ -48,7 +48,7 @@ def middleware(memory, tmp_path):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_second_chat_is_given_the_first(memory, middleware, is_async):
+def test_a_second_chat_recalls_the_first(memory, middleware, is_async):
     model, saver = ScriptedModel(replies=["Noted.", call_track, "It is on its way."]), InMemorySaver()
     agent = create_agent(model, [track], system_prompt="Be brief.", middleware=[middleware], checkpointer=saver)
     for thread, text in (("one", FACT), ("two", QUESTION)):
@@ -66,7 +66,7 @@ def test_a_second_chat_is_given_the_first(memory, middleware, is_async):
     assert "Oslo" not in repr(list(saver.list({"configurable": {"thread_id": "two"}})))
 
 
-def test_one_agent_keeps_its_people_apart(memory, tmp_path):
+def test_one_agent_keeps_its_users_data_separate(memory, tmp_path):
     @dataclass
     class Caller:
         name: str
@@ -115,7 +115,7 @@ def test_a_misspelled_option_is_refused_at_once(tmp_path):
 
 
 @pytest.mark.parametrize(("way", "is_withdrawn"), [("undo", True), ("erasure", True), ("neither", False)])
-def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(memory, middleware, way, is_withdrawn):
+def test_an_answer_does_not_bring_back_data_that_was_undone_or_erased_meanwhile(memory, middleware, way, is_withdrawn):
     told = memory.conversation("earlier", user="ann").add("user", FACT)
 
     def reply():

@@ -62,7 +62,7 @@ def test_an_edit_that_keeps_the_id_replaces_even_the_first_turn(memory, talk):
 
 
 @pytest.mark.parametrize("answer", ["Lima is booked.", "Booked with hunter2."])
-def test_an_erased_edit_that_kept_its_id_does_not_pass_for_the_first_version(memory, talk, answer):
+def test_an_erased_edit_that_kept_its_id_is_not_mistaken_for_the_first_version(memory, talk, answer):
     agent, model = make_agent(memory, "Oslo is booked.", answer, "Bye.")
     agent.invoke({"messages": [HumanMessage("Book Oslo.", id="first")]}, THREAD)
     before = next(state for state in agent.get_state_history(THREAD) if state.next == ("model",))
@@ -140,7 +140,7 @@ def test_a_question_that_is_erased_before_an_approval_is_hidden_with_its_steps(m
     assert "undone or erased" in caplog.text
 
 
-def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
+def test_a_result_that_is_too_large_to_store_is_truncated(memory, talk):
     agent, model = make_agent(
         memory, call_track, "Long.", tools=[tool("track", description="Read.")(lambda: "x" * 5_000_000)]
     )
@@ -151,7 +151,7 @@ def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
 
 
 @pytest.mark.parametrize("start", ["first checkpoint", "last checkpoint", "no checkpointer"])
-def test_only_a_fork_before_the_first_question_is_warned_of(memory, caplog, start):
+def test_only_a_fork_before_the_first_question_gives_a_warning(memory, caplog, start):
     agent, _ = make_agent(memory, "Oslo is booked.", call_track(), "Done.", has_checkpoints=start != "no checkpointer")
     agent.invoke({"messages": "Book Oslo."}, THREAD)
     config = THREAD

@@ -51,7 +51,7 @@ def test_a_value_is_replaced_and_deleted_by_its_key(store: MnemologStore) -> Non
     assert store.list_namespaces() == [BOB]
 
 
-def test_searches_go_through_all_namespaces_below_a_prefix(store: MnemologStore) -> None:
+def test_a_search_covers_all_namespaces_below_a_prefix(store: MnemologStore) -> None:
     """By filter, by words, in pages; what is not indexed is found by no query."""
     store.put(ANN, "a", {"text": "likes tea", "score": 1})
     store.put(BOB, "b", {"text": "likes tea as well", "score": 5})
@@ -88,7 +88,7 @@ def test_a_filter_compares_lists_and_objects_as_a_whole(store: MnemologStore) ->
     assert store.search(ANN, filter={"score": {"$eq": float("nan")}}) == []
 
 
-def test_a_search_leaves_out_namespaces_that_only_begin_alike(store: MnemologStore) -> None:
+def test_a_prefix_matches_only_whole_namespace_labels(store: MnemologStore) -> None:
     """A prefix ends with a label; the namespace of that very name belongs to it."""
     for namespace in (("a",), ("a", "b"), ("a", "b", "c"), ("a", "bc"), ("a-b",), ("a", "b-c"), ("b",)):
         store.put(namespace, "k", {"n": 1})
@@ -99,7 +99,7 @@ def test_a_search_leaves_out_namespaces_that_only_begin_alike(store: MnemologSto
     assert store.list_namespaces(suffix=("c",)) == [("a", "b", "c")]
 
 
-def test_a_batch_reads_what_was_there_before_it_writes(store: MnemologStore) -> None:
+def test_a_batch_reads_before_it_writes_and_its_last_write_wins(store: MnemologStore) -> None:
     """Of two writes of a key the last one counts."""
     store.put(ANN, "k", {"n": 1})
     operations = [PutOp(ANN, "k", {"n": 2}), GetOp(ANN, "k"), PutOp(ANN, "k", {"n": 3})]
@@ -116,7 +116,9 @@ def test_forgetting_a_user_erases_the_namespace(store: MnemologStore, tmp_path: 
     assert store.get(ANN, "k") is None
 
 
-def test_what_another_agent_has_written_can_be_shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memories_of_another_agent_can_be_used_through_the_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It is found, read and deleted like the store's own, under its key or its id."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path) as memory:
@@ -213,7 +215,7 @@ def test_large_values_and_times_are_kept(store, memory):
     assert item.value == {"at": "2026-01-02", "id": str(uuid.UUID(int=1))}
 
 
-def test_a_corrected_text_goes_back_to_its_field(store, memory):
+def test_a_corrected_text_is_written_back_to_its_field(store, memory):
     for value, index, text, expected in [
         ({"fact": "ill"}, None, "well", {"fact": "well"}),
         ({"a": {"b": "ill"}, "n": 1}, ["a.b"], "well", {"a": {"b": "well"}, "n": 1}),
@@ -243,7 +245,7 @@ def test_items_of_earlier_releases_are_read_and_moved_with_their_corrections(per
     assert personal.get(ANN, "corrected").created_at == entry.created
 
 
-def test_an_interrupted_migration_loses_and_doubles_nothing(store, personal, memory, monkeypatch):
+def test_an_interrupted_migration_loses_and_duplicates_nothing(store, personal, memory, monkeypatch):
     async def fail(*_):
         raise Unavailable
 
@@ -282,7 +284,7 @@ def test_ranking_does_not_depend_on_namespaces(store):
     assert [(item.key, item.score) for item in apart] == [(item.key, pytest.approx(item.score)) for item in together]
 
 
-def test_pages_of_a_query_go_past_the_limit_of_one_search(store):
+def test_paging_a_query_goes_past_the_limit_of_one_search(store):
     store.batch([PutOp(ANN, str(n), {"text": f"tea {n}"}) for n in range(110)])
     pages = [store.search(ANN, query="tea", limit=100, offset=offset) for offset in (0, 100)]
     assert sorted(int(item.key) for page in pages for item in page) == list(range(110))
@@ -298,7 +300,7 @@ def test_retired_items_are_gone_until_they_are_restored(memory, tmp_path):
     asyncio.run(store.close())
 
 
-def test_the_first_item_that_forget_would_miss_is_warned_of(store, caplog):
+def test_the_first_item_that_forget_would_miss_gives_a_warning(store, caplog):
     MnemologStore(store._memory, user_from=PERSON).put(ANN, "diet", {"text": "vegan"})
     store.put(("ann",), "diet", {"text": "vegan"})
     assert "user_from" not in caplog.text

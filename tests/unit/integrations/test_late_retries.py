@@ -39,7 +39,7 @@ def is_stored_again(memory, monkeypatch):
 
 
 @pytest.mark.parametrize("as_conversations", [False, True])
-def test_google_adk(memory, is_stored_again, as_conversations):
+def test_google_adk_does_not_store_an_erased_session_again(memory, is_stored_again, as_conversations):
     adapter = pytest.importorskip("mnemolog.integrations.google_adk")
     sessions = pytest.importorskip("google.adk.sessions")
     events = [
@@ -51,7 +51,7 @@ def test_google_adk(memory, is_stored_again, as_conversations):
     assert not is_stored_again(lambda: asyncio.run(service.add_session_to_memory(session)))
 
 
-def test_langchain(memory, is_stored_again):
+def test_langchain_does_not_store_an_erased_turn_again(memory, is_stored_again):
     adapter = pytest.importorskip("mnemolog.integrations.langchain")
     model = pytest.importorskip("langchain_core.language_models").FakeListChatModel(responses=["A quokka!"])
     middleware = adapter.MnemologMiddleware(memory, user="local")
@@ -60,7 +60,7 @@ def test_langchain(memory, is_stored_again):
     assert not is_stored_again(lambda: agent.invoke(state, {"configurable": {"thread_id": "chat"}}))
 
 
-def test_a_hooks_prompt_and_answer(is_stored_again, tmp_path):
+def test_a_hook_does_not_store_an_erased_prompt_and_answer_again(is_stored_again, tmp_path):
     agent = ClaudeCode(tmp_path)
     agent.turn = "1"
 
@@ -71,7 +71,7 @@ def test_a_hooks_prompt_and_answer(is_stored_again, tmp_path):
     assert not is_stored_again(take_turn)
 
 
-def test_a_rule_whose_hook_was_interrupted(memory, monkeypatch, tmp_path):
+def test_an_interrupted_hook_does_not_store_an_erased_rule_again(memory, monkeypatch, tmp_path):
     agent = ClaudeCode(tmp_path)
     agent.interrupt("remember: never force push")
     with monkeypatch.context() as patch:
@@ -84,13 +84,13 @@ def test_a_rule_whose_hook_was_interrupted(memory, monkeypatch, tmp_path):
     assert not memory.list(**OWNER)
 
 
-def test_an_import_of_a_file(memory, is_stored_again, tmp_path):
+def test_importing_a_file_again_restores_its_erased_content(memory, is_stored_again, tmp_path):
     file = tmp_path / "notes.md"
     file.write_text("- I have a quokka.\n")
     assert is_stored_again(lambda: import_items(memory, read_exports([file]), user="local"))
 
 
-def test_an_import_of_a_person(memory, is_stored_again):
+def test_importing_a_person_again_restores_their_erased_data(memory, is_stored_again):
     memory.conversation("chat", user="ann").add("user", "A quokka.")
     export = memory.export(user="ann")
     assert is_stored_again(lambda: memory.import_person(export, user="local"))

@@ -99,7 +99,7 @@ def test_a_snapshot_has_each_field_of_the_sdks_private_class():
     assert {field.name for field in fields(_CompactionSnapshot)} <= set(Snapshot._fields)
 
 
-def test_an_undo_voids_the_summary(chat):
+def test_an_undo_invalidates_the_summary(chat):
     chat.ask("Lamp?", "Desk?", "Chair?")
     chat.own.undo(conversation="help", since=chat.talk.messages()[2].created).apply()
     assert [word in chat.read() for word in ("opaque", "Desk", "TK-0")] == [False, False, True]
@@ -109,7 +109,7 @@ def test_an_undo_voids_the_summary(chat):
 
 @pytest.mark.parametrize("when", ["before", "during", "after"])
 @pytest.mark.parametrize("secret", ["hunter2", "walnuts"])
-def test_no_summary_outlasts_the_erasure_of_a_message_or_of_its_context(chat, secret, when):
+def test_no_summary_survives_the_erasure_of_a_message_or_of_its_context(chat, secret, when):
     def erase(now):
         if when == now:
             chat.own.plan_erasure(containing=secret).apply()
@@ -128,7 +128,7 @@ def test_no_summary_outlasts_the_erasure_of_a_message_or_of_its_context(chat, se
     assert [word in left for word in ("opaque", secret, "TK-1")] == [False, False, True]
 
 
-def test_a_deleted_message_takes_only_the_summaries_after_it(chat):
+def test_deleting_a_message_removes_only_the_summaries_after_it(chat):
     chat.ask("Lamp?", "Desk?", "Chair?", "Sofa?")
     for place, stays in [(-1, True), (0, False)]:
         chat.talk.delete_message(chat.talk.messages()[place].id)
@@ -142,7 +142,7 @@ def test_what_another_writer_adds_meanwhile_follows_the_summary(chat):
     assert [item.get("content") for item in json.loads(chat.read())] == ["Lamp?", None, "Hello?"]
 
 
-def test_pop_item_takes_back_the_last_answer_and_not_the_summary(chat):
+def test_pop_item_removes_the_last_answer_and_not_the_summary(chat):
     chat.ask("Lamp?", "Desk?", "Chair?")
     assert asyncio.run(chat.session.pop_item())["id"] == "TK-2"
     assert len(json.loads(chat.read())) == 5

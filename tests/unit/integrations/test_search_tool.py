@@ -114,7 +114,7 @@ def chat(request, memory, tenant):
     return request.param(memory, tenant)
 
 
-def test_what_is_found_is_given_and_not_saved(chat, own, fact):
+def test_lookup_results_reach_the_model_but_are_not_saved(chat, own, fact):
     prompts = chat.run(QUESTION, LOOK_UP, LOOK_UP, "Ask your doctor.")
     assert [prompt.count(FACT) for prompt in prompts] == [0, 1, 1]
     assert NOTHING_FOUND in prompts[2]
@@ -126,14 +126,14 @@ def test_what_is_found_is_given_and_not_saved(chat, own, fact):
     assert "warfarin" not in str([chat.saved, messages, chat.run("Thanks.", "Bye.", budget=0)])
 
 
-def test_an_erasure_takes_the_answer_that_repeats_a_look_up(chat, own, fact):
+def test_an_erasure_removes_the_answer_that_repeats_a_lookup(chat, own, fact):
     chat.run(QUESTION, LOOK_UP, "Your daily medication is warfarin.")
     own.plan_erasure(about=fact.id).apply()
     assert "warfarin" not in str([chat.run("Are you sure?", LOOK_UP, "No."), own.export()])
 
 
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_a_resumed_run_has_what_was_found_and_its_signed_thinking_unless_that_is_erased(chat, own, fact, is_erased):
+def test_a_resumed_run_keeps_its_lookup_results_and_signed_thinking_unless_they_were_erased(chat, own, fact, is_erased):
     chat.run(QUESTION, LOOK_UP, TRACK)
     assert "warfarin" not in chat.saved
     if is_erased:
@@ -151,7 +151,7 @@ def test_the_model_can_widen_neither_the_user_nor_the_filters(chat, fact):
     assert "`query` is missing or invalid" in prompt
 
 
-def test_an_agents_run_without_recall_is_told_what_it_lacks():
+def test_an_agents_run_without_recall_raises_an_error_that_says_what_is_missing():
     model = testing.ScriptedModel([[testing.function_call(*LOOK_UP, call_id="1")]])
     agent = agents.Agent(name="Clinic", model=model, tools=[search_tool])
     with pytest.raises(agents.UserError, match=r"session\.recall\(\)"):

@@ -46,7 +46,9 @@ def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Pat
     assert len(asyncio.run(store.search("tea", {"max_search_results": 1}))) == 1
 
 
-def test_shared_memories_are_labelled_and_beyond_the_agents_tool(store: MnemologMemoryStore, tmp_path: Path) -> None:
+def test_shared_memories_are_labelled_and_the_agents_tool_cannot_delete_them(
+    store: MnemologMemoryStore, tmp_path: Path
+) -> None:
     """A pin comes first, and a match alternates with the person's own."""
     with Memory(tmp_path / "data", settings={"shared": True}) as memory:
         memory.add_many([{"text": "Ann likes tea."}, {"text": "Ann has a cat."}], user="ann")
@@ -98,7 +100,7 @@ def test_invalid_arguments_are_rejected(store: MnemologMemoryStore, tmp_path: Pa
         asyncio.run(store.add("Ann likes coffee."))
 
 
-def test_any_name_gives_a_valid_tool_of_its_own(store):
+def test_any_store_name_gives_a_valid_and_unique_tool_name(store):
     names = set()
     for store.name in ("user preferences", "user_preferences", "好み", "仕事", "x" * 100, "x" * 101):
         names.add(name := store.get_tools()[0].tool_name)
@@ -121,7 +123,7 @@ def test_random_additions_agree_with_strands_own_store(store, tmp_path):
         assert asyncio.run(run(ours)) == asyncio.run(run(theirs))
 
 
-def test_extracting_a_text_again_undoes_no_correction(store, tmp_path):
+def test_extracting_a_text_again_does_not_undo_a_correction(store, tmp_path):
     entry = asyncio.run(store.add("Ann likes tea.", {"sure": True}))
     with Memory(tmp_path / "data") as memory:
         corrected = memory.update(entry.id, text="Ann likes coffee.")

@@ -92,7 +92,7 @@ def test_a_warning_that_repeats_does_not_fill_the_disk(
     assert len(capsys.readouterr().err.splitlines()) == 3
 
 
-def test_waiting_for_a_group_coordinator_is_no_error(capsys, monkeypatch):
+def test_waiting_for_a_group_coordinator_is_not_logged_as_an_error(capsys, monkeypatch):
     monkeypatch.setattr(logging.getLogger(), "handlers", [])
     configure("info", "json")
 
@@ -102,7 +102,7 @@ def test_waiting_for_a_group_coordinator_is_no_error(capsys, monkeypatch):
     assert [json.loads(line)["level"] for line in capsys.readouterr().err.splitlines()] == ["warning", "error"]
 
 
-def test_a_line_is_one_object_with_its_ids() -> None:
+def test_a_log_line_is_one_json_object_with_its_ids() -> None:
     """Time, level, logger, message, the trace of the request that it was logged in, and what ids it was given."""
     with bind_trace_id(trace="0af7651916cd43dd8448eb211c80319c"):
         line = json.loads(logged(JsonFormatter(), ids={"command": "c-1", "ms": 1.5}))

@@ -58,7 +58,7 @@ def watch(spans: InMemorySpanExporter) -> Instrumentation:
     ],
     ids=str,
 )
-def test_nothing_is_traced_unless_it_is_asked_for(environment: dict[str, str]) -> None:
+def test_nothing_is_traced_unless_tracing_is_enabled(environment: dict[str, str]) -> None:
     """Neither without variables nor against them."""
     assert isinstance(create_tracing("gateway", environment), NullTracing)
 
@@ -103,7 +103,7 @@ def test_a_request_without_a_valid_traceparent_starts_a_trace(
     assert spans.get_finished_spans()[0].parent is None
 
 
-def test_a_command_is_followed_from_its_decision_to_the_projection(
+def test_a_command_is_traced_from_its_decision_to_its_projection(
     watch: Instrumentation, spans: InMemorySpanExporter
 ) -> None:
     """Facts carry the command's traceparent, so that each worker's span is a child of who sent the command."""

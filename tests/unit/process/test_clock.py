@@ -46,7 +46,7 @@ def test_a_clock_jump_is_logged_and_not_followed(
     assert steady.now() == shown[0]
 
 
-def test_a_clock_is_compared_with_the_log() -> None:
+def test_a_clock_far_from_the_logs_last_entry_is_reported() -> None:
     """Far behind its last entry, or far ahead of it; an empty log says nothing."""
     assert "the log is ahead of the clock" in check_clock_against_log(NOON, NOON + YEAR)
     assert "if the clock is ahead" in check_clock_against_log(NOON + YEAR, NOON)

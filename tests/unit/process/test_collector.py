@@ -45,7 +45,7 @@ def test_a_failed_import_resumes_the_collector(error):
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-def test_a_fork_during_the_pause_has_its_collector():
+def test_a_process_forked_during_the_pause_has_its_collector_enabled():
     program = (
         "import gc, os\n"
         "from mnemolog.process.collector import pause_collector\n"

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.unit
     ("kind", "found"),
     [("nfs4", "nfs4"), ("cifs", "cifs"), ("fuse.rclone", "fuse.rclone"), ("ext4", ""), ("overlay", "")],
 )
-def test_the_kind_of_a_folders_file_system_is_found(tmp_path: Path, kind: str, found: str) -> None:
+def test_a_folders_file_system_type_is_detected(tmp_path: Path, kind: str, found: str) -> None:
     """By the device, as Linux lists its mounts; another device's kind is not taken for it."""
     device = tmp_path.stat().st_dev
     here = f"36 35 {os.major(device)}:{os.minor(device)} / /data rw,noatime master:1 - {kind} host:/export rw"
@@ -30,7 +30,7 @@ def test_the_kind_of_a_folders_file_system_is_found(tmp_path: Path, kind: str, f
     assert not detect_network_type(tmp_path, tmp_path / "nowhere")
 
 
-def test_no_log_is_begun_on_a_network_file_system(
+def test_no_new_log_is_created_on_a_network_file_system(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """One that is there goes on, as it did before, and the log of the server says what may happen."""
@@ -45,7 +45,7 @@ def test_no_log_is_begun_on_a_network_file_system(
 
 
 @pytest.mark.parametrize("kind", ["virtiofs", "fuse.virtiofs", "9p", "fakeowner", "vboxsf"])
-def test_a_folder_of_a_virtual_machines_host_gets_a_warning_with_the_remedy(
+def test_a_folder_shared_by_a_virtual_machines_host_gets_a_warning_with_the_remedy(
     tmp_path: Path, kind: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Docker Desktop, Podman and WSL mount it so. The folder still works, as it did in earlier releases."""

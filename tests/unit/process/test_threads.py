@@ -71,7 +71,7 @@ def test_a_failure_calls_on_failure_and_is_kept() -> None:
     assert str(thread.failed) == "broken"
 
 
-def test_a_server_does_not_outlive_its_retention(tmp_path: Path) -> None:
+def test_a_server_exits_if_its_retention_thread_fails(tmp_path: Path) -> None:
     """A defect there ends it with 1, for its supervisor to see: else nothing hidden would ever be erased again."""
     command = [sys.executable, "-c", _SERVE_BROKEN, str(tmp_path / "data")]
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
@@ -80,7 +80,7 @@ def test_a_server_does_not_outlive_its_retention(tmp_path: Path) -> None:
     assert "mnemolog-retention failed, so the server is exiting" in done.stderr
 
 
-def test_the_end_of_python_is_no_failure() -> None:
+def test_interpreter_shutdown_is_not_reported_as_a_failure() -> None:
     """A program that ends without closing its folder prints no traceback, whatever a thread is about to do then."""
     program = """if True:
         import asyncio

@@ -48,7 +48,7 @@ def test_waiters_are_woken_from_another_thread() -> None:
     assert progress._waiters == []
 
 
-def test_a_waiter_whose_loop_has_ended_disturbs_nobody() -> None:
+def test_a_waiter_with_a_closed_loop_does_not_block_other_waiters() -> None:
     """Its loop is closed when its turn comes: the next ones are woken all the same."""
     progress = Watermark()
     loop = asyncio.new_event_loop()
@@ -67,7 +67,7 @@ def test_a_waiter_whose_loop_has_ended_disturbs_nobody() -> None:
     assert asyncio.run(told())
 
 
-def test_a_cancelled_waiter_is_forgotten() -> None:
+def test_a_cancelled_waiter_is_removed() -> None:
     """A client that hangs up leaves nothing."""
     progress = Watermark()
 

@@ -54,7 +54,7 @@ def test_a_model_has_the_fields_of_the_published_schema(model, event_type):
     [NOON, NOON.astimezone().replace(tzinfo=None), NOON.isoformat(), SECONDS * 1_000_000],
     ids=["aware", "naive and local", "text", "of an outcome"],
 )
-def test_every_time_field_takes_every_form_of_a_time(time):
+def test_every_time_field_accepts_every_time_format(time):
     transport = FakeTransport()
     publisher = Publisher(transport)
     owner = {"agent": "shop", "invoker": "ann"}
@@ -101,7 +101,7 @@ def test_a_number_in_the_metadata_is_never_taken_for_a_time():
         ([TurnEvent(user="ann", conversation="shop", messages=[{"text": "Hi"}])], r"messages\.0: .*role"),
     ],
 )
-def test_guarantee_10_a_wrong_event_raises_invalid(arguments, message):
+def test_guarantee_10_an_invalid_event_raises_invalid(arguments, message):
     with pytest.raises(Invalid, match=message):
         prepare(*arguments)
 
@@ -139,13 +139,13 @@ def test_an_idempotency_key_is_sent_as_text(key, text):
 
 
 @pytest.mark.parametrize("wrong", [True, 1.5, b"k", ["k"]])
-def test_a_value_that_memory_rejects_is_no_name_or_key(wrong):
+def test_a_value_that_memory_rejects_is_also_rejected_as_a_name_or_key(wrong):
     with pytest.raises(Invalid, match="key: must be"):
         prepare(MemoryEvent(**MEMORY), key=wrong)
     with pytest.raises(Invalid, match="user"):
         prepare("memories.add.v1", MEMORY | {"user": wrong})
 
 
-def test_none_stands_for_a_default():
+def test_none_selects_the_default():
     fields = {"user": "ann", "session": "shop", "type": "handoff"}
     assert SessionEvent(**fields, agent=None, body=None) == SessionEvent(**fields)

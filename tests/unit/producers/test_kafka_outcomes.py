@@ -118,7 +118,7 @@ def topic(monkeypatch):
     return consumer
 
 
-def test_what_others_wrote_since_the_last_outcome_is_not_read(topic):
+def test_other_publishers_records_since_the_last_outcome_are_not_read(topic):
     agent = Agent(topic)
     agent.receive(agent.publish())
     for partition in (0, 1):
@@ -136,7 +136,7 @@ def test_an_old_receipt_does_not_slow_a_new_one_and_is_still_answered(topic):
     assert agent.receive(old) == PAGE
 
 
-def test_one_call_skips_what_lies_between_its_receipts(topic):
+def test_one_call_skips_the_records_between_its_receipts(topic):
     agent = Agent(topic)
     old = agent.publish()
     topic.append_others(MANY)
@@ -144,7 +144,7 @@ def test_one_call_skips_what_lies_between_its_receipts(topic):
     assert agent.receive(agent.publish(), old) == PAGE + 1
 
 
-def test_a_backlog_is_read_once_and_after_one_lookup(topic):
+def test_a_backlog_is_read_once_with_a_single_lookup(topic):
     agent = Agent(topic)
     topic.offsets_for_times = Mock(wraps=topic.offsets_for_times)
     receipts = [agent.publish() for _ in range(3 * PAGE)]

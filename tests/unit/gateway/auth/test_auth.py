@@ -49,7 +49,7 @@ def test_both_credential_styles_get_a_token() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
-def test_a_secret_in_basic_is_taken_raw_and_then_decoded(encoding: str) -> None:
+def test_a_basic_auth_secret_is_accepted_raw_or_percent_encoded(encoding: str) -> None:
     """A secret with a colon, a plus or a percent sign works as it stands, and percent-encoded as RFC 6749 has it."""
     server = Server(World(clients_by_id={"planner": [client_row(secret_sha256=sha256(ODD))]}))
     grant = {"grant_type": "client_credentials"}
@@ -80,7 +80,9 @@ def test_a_secret_in_basic_is_taken_raw_and_then_decoded(encoding: str) -> None:
         ({"content": b"x" * 100_000}, 400, "invalid_request"),
     ],
 )
-def test_a_refused_token_request_says_why(request_: dict[str, Any], status: int, error: str) -> None:
+def test_a_refused_token_request_gets_an_oauth_error_with_a_description(
+    request_: dict[str, Any], status: int, error: str
+) -> None:
     """Errors have OAuth2's shape with a text, never an empty body."""
     response = Server().send("POST", "/oauth/token", **request_)
     assert (response.status_code, response.json()["error"]) == (status, error)
@@ -88,7 +90,7 @@ def test_a_refused_token_request_says_why(request_: dict[str, Any], status: int,
     assert response.headers["content-type"] == "application/json"
 
 
-def test_of_several_clients_with_one_id_the_secret_decides() -> None:
+def test_the_secret_distinguishes_clients_with_the_same_id() -> None:
     """Two tenants may choose the same client id; neither gets the other's tenant."""
     rows = [client_row(), client_row(tenant="globex", secret_sha256=sha256("other"))]
     server = Server(World(clients_by_id={"planner": rows}))
@@ -96,7 +98,7 @@ def test_of_several_clients_with_one_id_the_secret_decides() -> None:
     assert claims(server.send("POST", "/oauth/token", data=FORM | {"client_secret": "other"}))["tenant"] == "globex"
 
 
-def test_the_host_names_the_subscriber() -> None:
+def test_the_host_name_selects_the_subscriber() -> None:
     """The tenant of a subscriber is in its token, and every write is that tenant's."""
     row = client_row(identity_zone="provider", subscribers=["globex"])
     server = Server(World(clients_by_id={"planner": [row]}))
@@ -119,7 +121,7 @@ def test_unavailable_credentials_give_503_instead_of_a_refusal() -> None:
 # ---- tokens ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_client_token_opens_its_tenant_until_it_expires() -> None:
+def test_a_client_token_works_until_it_expires() -> None:
     """A token works for its time and not longer, by the face's clock."""
     server = Server()
     headers = server.bearer()
@@ -129,7 +131,7 @@ def test_a_client_token_opens_its_tenant_until_it_expires() -> None:
 
 
 @pytest.mark.parametrize("rows", [[], [client_row(created=1)], [client_row(tenant="globex")]])
-def test_a_revoked_or_replaced_client_is_shut_out_at_once(rows: list[Any]) -> None:
+def test_a_revoked_or_replaced_client_is_rejected_immediately(rows: list[Any]) -> None:
     """Tokens die with their client, also where another client gets its id."""
     server = Server()
     headers = server.bearer()
@@ -139,7 +141,7 @@ def test_a_revoked_or_replaced_client_is_shut_out_at_once(rows: list[Any]) -> No
     assert response.json()["error"]["message"]
 
 
-def test_rights_are_those_of_the_client_as_it_is_now() -> None:
+def test_a_token_has_its_clients_current_rights() -> None:
     """Only an admin client changes the retention policy; others get 403, which no SDK repeats."""
     server = Server(World(clients_by_id={"planner": [client_row(admin=False)]}))
     response = server.sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": 1})
@@ -186,7 +188,7 @@ def test_a_forged_token_is_401_on_api_v2(header: str) -> None:
     assert isinstance(response.json()["detail"], str)
 
 
-def test_each_token_opens_every_face() -> None:
+def test_both_kinds_of_token_work_on_every_api() -> None:
     """A client's and an API token, the latter under either scheme."""
     server = Server()
     users = [{"authorization": f"{scheme} {API_TOKEN}"} for scheme in ("Token", "Bearer", "token")]
@@ -195,7 +197,7 @@ def test_each_token_opens_every_face() -> None:
             assert server.send("GET", path, headers=headers).status_code == 200
 
 
-def test_a_token_speaks_for_the_user_that_it_carries() -> None:
+def test_a_token_acts_as_the_user_that_it_names() -> None:
     """The log knows a hash of the name only; a token with another name in it is another token, and none."""
     server, token = Server(), token_of("secret", "ada")
     row = token_row(user=None, user_sha256=hash_user("t1", "ada"))
@@ -224,7 +226,7 @@ def test_a_credential_expires_exactly_at_its_time() -> None:
     assert server.send("POST", "/oauth/token", data=FORM).status_code == 401
 
 
-def test_another_tenants_or_users_space_does_not_exist() -> None:
+def test_another_tenants_or_users_space_is_not_found() -> None:
     """A token's tenant and user decide what there is (guarantee 8)."""
     server = Server()
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
@@ -236,7 +238,7 @@ def test_another_tenants_or_users_space_does_not_exist() -> None:
         assert server.api("GET", "memory/", headers=headers).json()["total"] == 0
 
 
-def test_without_authentication_everyone_is_local() -> None:
+def test_without_authentication_everyone_uses_the_local_tenant() -> None:
     """The mode for development asks nobody, and a client with credentials works unchanged."""
     server = Server(no_auth=True, token_key=b"")
     memory = {"agentID": "a", "invokerID": "i", "content": "c"}
@@ -249,7 +251,7 @@ def test_without_authentication_everyone_is_local() -> None:
     assert server.send("POST", "/oauth/token", data=FORM).json()["token_type"] == "bearer"
 
 
-def test_a_short_key_is_refused_at_once() -> None:
+def test_a_short_signing_key_is_refused_at_startup() -> None:
     """A face that would sign weakly does not start."""
     with pytest.raises(ValueError, match="32 bytes"):
         Server(token_key=b"short")

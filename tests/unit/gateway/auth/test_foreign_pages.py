@@ -36,7 +36,7 @@ def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
         {"host": "evil.example:x"},
     ],
 )
-def test_no_page_of_others_reads_or_writes(headers: dict[str, str]) -> None:
+def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, str]) -> None:
     """Neither one of another origin nor one that has led its own name to this machine; a credential is enough."""
     server = Server(no_auth=True)
     erasure: Any = {"content": '{"kind": "tenant"}', "headers": {"content-type": "text/plain"} | headers}
@@ -48,7 +48,7 @@ def test_no_page_of_others_reads_or_writes(headers: dict[str, str]) -> None:
     assert Server().sap("GET", "/v1/memories", headers=headers).status_code == 200
 
 
-def test_a_server_that_is_open_to_others_is_asked_by_any_name() -> None:
+def test_a_server_that_is_open_to_the_network_accepts_any_host_name() -> None:
     """They have names of their own for it; the pages of yet others are refused as before."""
     server = Server(no_auth=True, no_auth_anywhere=True)
     host = {"host": "memory.example.com"}

@@ -50,12 +50,12 @@ def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
         ("gl\xf6bex.host", None),
     ],
 )
-def test_with_a_zone_the_first_label_counts(host: str, tenant: str | None) -> None:
+def test_with_a_zone_the_first_label_of_the_host_selects_the_tenant(host: str, tenant: str | None) -> None:
     """The zone, an IP and a single label are the provider; another label is a subscriber; the rest is refused."""
     assert resolve_token_tenant(client_row(identity_zone="provider"), host) == tenant
 
 
-def test_subscribers_limit_the_labels() -> None:
+def test_a_subscriber_list_restricts_the_accepted_labels() -> None:
     """With a list of subscribers no other label opens anything."""
     client = client_row(identity_zone="provider", subscribers=["globex"])
     assert resolve_token_tenant(client, "globex.host") == "acme/globex"
@@ -65,7 +65,7 @@ def test_subscribers_limit_the_labels() -> None:
 
 
 @given(st.text())
-def test_a_label_never_leaves_the_providers_tenant(host: str) -> None:
+def test_no_host_name_selects_a_tenant_outside_the_provider(host: str) -> None:
     """Whatever the host, the tenant is the client's own or lies below it."""
     tenant = resolve_token_tenant(client_row(identity_zone="provider"), host)
     assert tenant is None or tenant == "acme" or (tenant.startswith("acme/") and tenant.count("/") == 1)

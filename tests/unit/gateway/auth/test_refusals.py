@@ -43,14 +43,14 @@ def test_refused_credentials_are_logged_with_their_address(caplog: pytest.LogCap
     assert "guess" not in caplog.text
 
 
-def test_a_flood_from_many_addresses_is_one_line(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_flood_from_many_addresses_is_logged_in_one_line(caplog: pytest.LogCaptureFixture) -> None:
     """The ten with the most are named."""
     _, rest = asked(caplog, [f"192.0.2.{number}" for number in range(1, 31)], Server())
     assert rest.startswith("59 more credentials were refused")
     assert rest.endswith("and more from 20 other addresses")
 
 
-def test_reasons_are_summed_up_too(caplog: pytest.LogCaptureFixture) -> None:
+def test_reasons_are_summarized_too(caplog: pytest.LogCaptureFixture) -> None:
     """Each once, and only a few, so that nobody can fill the log with them."""
 
     async def story() -> None:

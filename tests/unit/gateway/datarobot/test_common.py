@@ -103,7 +103,7 @@ def test_a_page_out_of_range_is_422(query: str) -> None:
 
 @pytest.mark.parametrize("name", ["MemorySpace", "Session"])
 @pytest.mark.parametrize("existing", [id_in(9), None])
-def test_a_taken_key_names_the_winner(name: str, existing: str | None) -> None:
+def test_a_conflict_on_a_taken_key_returns_the_existing_id(name: str, existing: str | None) -> None:
     """The exact names that the SDK reads, and `Location` for the client that reads that."""
     server = Server()
     path, url = "memory/new/", f"/memory/{existing}/"
@@ -156,7 +156,7 @@ def test_a_session_is_created_updated_listed_and_deleted() -> None:
 @pytest.mark.parametrize(
     ("header", "version"), [('"3"', 3), ("3", 3), ('W/"3"', 3), (" 3 ", 3), ("*", None), (None, None)]
 )
-def test_the_version_comes_in_every_spelling(header: str | None, version: int | None) -> None:
+def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int | None) -> None:
     """One SDK quotes `If-Match`, the other does not, the third sends none: then the last writer wins."""
     server = Server(World(answer=lambda _: Rejected(Reason.VERSION_MISMATCH, "Session version mismatch: …")))
     headers = {} if header is None else {"if-match": header}
@@ -167,7 +167,7 @@ def test_the_version_comes_in_every_spelling(header: str | None, version: int | 
 
 
 @pytest.mark.parametrize("header", ["abc", '"3', "-1", "", "1.0", "9" * 30, '"1", "2"'])
-def test_a_malformed_if_match_is_422(header: str) -> None:
+def test_a_malformed_if_match_is_422_rather_than_ignored(header: str) -> None:
     """What cannot be a version is not read as its absence: that would overwrite somebody's change."""
     server = Server()
     path = session_of(server)
@@ -230,7 +230,7 @@ def test_strategies_cannot_be_emptied() -> None:
         ("deduplicationKey=K", SessionFilter(deduplication_key="K")),
     ],
 )
-def test_sessions_are_filtered_as_asked(query: str, wanted: SessionFilter) -> None:
+def test_session_filters_are_passed_to_the_query(query: str, wanted: SessionFilter) -> None:
     """Repeated participants, a part of the description, an exact key."""
     server = Server()
     assert server.api("GET", f"{space_of(server)}sessions/?{query}").status_code == 200

@@ -162,7 +162,9 @@ def test_a_rejections_text_reaches_the_client_verbatim(reason: Reason, status: i
         ("lastN=20&limit=5", EventFilter(None, 5, 0, 5), (0, 5)),
     ],
 )
-def test_events_are_listed_as_asked(query: str, wanted: EventFilter, paging: tuple[int, int]) -> None:
+def test_event_filters_and_paging_are_passed_to_the_query(
+    query: str, wanted: EventFilter, paging: tuple[int, int]
+) -> None:
     server = Server()
     response = server.api("GET", f"{session_of(server)}events/?{query}")
     assert server.world.filters == [wanted]

@@ -79,7 +79,7 @@ def test_state_and_search_answer_as_of_a_past_time(pipeline: Any) -> None:
     assert "sha256" not in str(everything)
 
 
-def test_a_search_of_the_past_finds_a_text_by_itself_at_the_highest_threshold() -> None:
+def test_a_search_of_the_past_finds_an_identical_text_at_the_highest_threshold() -> None:
     """Rounding can make a text's similarity to itself slightly less than 1."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Trains cross bridges"))
@@ -147,7 +147,7 @@ def test_an_ndjson_response_reports_progress_before_the_result(pipeline: Any) ->
 
 
 @pytest.mark.parametrize(("error", "code"), [(Unavailable("the log is away"), "503"), (KeyError("a secret"), "500")])
-def test_a_failed_audit_ends_its_lines_with_the_error_of_a_plain_request(pipeline, monkeypatch, error, code):
+def test_a_failed_ndjson_audit_ends_with_the_same_error_as_a_plain_request(pipeline, monkeypatch, error, code):
     async def fail(*_):
         raise error
 

@@ -55,7 +55,7 @@ def test_guarantee_8_a_user_token_erases_only_that_users_data() -> None:
         assert erased(**asked) == 202
 
 
-def test_a_preview_counts_by_the_policy_that_is_asked_about() -> None:
+def test_a_preview_uses_the_requested_policy() -> None:
     """What is not given is as it is set, null is off, and nothing is changed."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)

@@ -58,7 +58,7 @@ def test_the_holder_of_a_key_gets_its_next_grant() -> None:
         {**asked(), "signature": ""},
     ],
 )
-def test_guarantee_8_nobody_else_gets_a_grant(body: dict[str, str]) -> None:
+def test_guarantee_8_an_invalid_renewal_request_is_401(body: dict[str, str]) -> None:
     """Another key, tenant, id, time, or no signature at all: 401, and not which of them it was."""
     world = World(keys_by_id={"k-1": [row()]})
     assert Server(world, grants=grants).send("POST", "/keys/k-1/grant", json=body).status_code == 401
@@ -73,7 +73,7 @@ def test_a_key_that_was_revoked_gets_no_grant() -> None:
 
 
 @pytest.mark.parametrize("body", [{}, {"tenant": 1}, {**asked(), "signature": None}])
-def test_guarantee_10_a_request_of_the_wrong_form_is_refused(body: dict[str, Any]) -> None:
+def test_guarantee_10_a_malformed_request_is_refused(body: dict[str, Any]) -> None:
     """With a sentence that names the field."""
     server = Server(World(keys_by_id={"k-1": [row()]}), grants=grants)
     answer = server.send("POST", "/keys/k-1/grant", json=body)
@@ -88,7 +88,7 @@ def test_a_long_request_is_refused_unread() -> None:
     assert (answer.status_code, "longer than" in answer.text) == (400, True)
 
 
-def test_a_server_without_an_authority_says_so() -> None:
+def test_a_server_without_an_authority_key_names_the_missing_setting() -> None:
     """404, with the setting that is missing."""
     answer = Server(World(keys_by_id={"k-1": [row()]})).send("POST", "/keys/k-1/grant", json=asked())
     assert answer.status_code == 404

@@ -45,7 +45,7 @@ def test_a_memory_is_created_read_updated_searched_and_deleted() -> None:
     assert server.sap("DELETE", path).status_code == 404
 
 
-def test_times_are_texts_of_microseconds() -> None:
+def test_timestamps_are_iso_8601_with_microseconds() -> None:
     """Timestamps are ISO-8601 in UTC, which both SDKs carry without loss."""
     assert Server().sap("POST", "/v1/memories", json=MEMORY).json()["createTimestamp"] == AT
 
@@ -87,7 +87,7 @@ def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
     assert server.world.envelopes == []
 
 
-def test_there_is_no_upsert() -> None:
+def test_patching_a_missing_memory_is_404() -> None:
     """A well-formed id that names nothing is 404 on PATCH."""
     server = Server()
     assert server.sap("PATCH", f"/v1/memories({id_in(7)})", json={"content": "x"}).status_code == 404
@@ -110,7 +110,7 @@ def test_there_is_no_upsert() -> None:
         {**WHO, "agentid": "x"},
     ],
 )
-def test_a_wrong_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) -> None:
+def test_an_invalid_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) -> None:
     """Missing, empty and wrongly typed fields are named in wire names."""
     server = Server()
     response = server.sap("POST", "/v1/memories", json=body)
@@ -120,13 +120,13 @@ def test_a_wrong_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) -> No
 
 
 @pytest.mark.parametrize("change", [{"role": "user"}, {"role": None}, {"role": "BOT"}, {"messageGroup": ""}])
-def test_a_wrong_message_is_400(change: dict[str, Any]) -> None:
+def test_an_invalid_message_is_400(change: dict[str, Any]) -> None:
     """The SDK does not check roles, so the face does."""
     assert Server().sap("POST", "/v1/messages", json={**MESSAGE, **change}).status_code == 400
 
 
 @pytest.mark.parametrize("body", [{}, {"content": ""}, {"content": None}, {"id": "x"}, {"agentID": "x"}])
-def test_a_wrong_change_is_400(body: dict[str, Any]) -> None:
+def test_an_invalid_update_is_400(body: dict[str, Any]) -> None:
     """A change must change something, and ids and owners never change."""
     server = Server()
     identifier = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
@@ -136,7 +136,7 @@ def test_a_wrong_change_is_400(body: dict[str, Any]) -> None:
 # ---- lists -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_list_asks_for_exactly_what_was_filtered() -> None:
+def test_filter_and_paging_are_passed_to_the_query_unchanged() -> None:
     """Filter, paging and the missing cap reach the queries as sent."""
     server = Server()
     query = {"$filter": "agentID eq 'O''B' and contains(metadata, '\"a\":')", "$top": "100000", "$skip": "3"}
@@ -145,7 +145,7 @@ def test_a_list_asks_for_exactly_what_was_filtered() -> None:
     assert server.world.filters == [(wanted, 3, 100_000)]
 
 
-def test_a_count_is_a_number_before_paging() -> None:
+def test_the_count_ignores_paging() -> None:
     """`$top=0&$count=true` is how the SDK counts."""
     server = Server()
     for _ in range(3):
@@ -169,7 +169,7 @@ def test_a_last_page_is_counted_without_a_second_query(monkeypatch: pytest.Monke
         assert server.sap("GET", f"/v1/memories?%24count=true{query}").json()["@odata.count"] == count
 
 
-def test_a_contradiction_is_an_empty_list() -> None:
+def test_a_contradictory_filter_gives_an_empty_list() -> None:
     """Two different values for one field match nothing, and are counted as nothing."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)
@@ -181,7 +181,7 @@ def test_a_contradiction_is_an_empty_list() -> None:
 @pytest.mark.parametrize(
     "query", ["%24filter=x", "%24top=-1", "%24top=x", "%24orderby=id", "%24filter=%FF", "%24count=1", "%24filter="]
 )
-def test_a_wrong_query_is_400(query: str) -> None:
+def test_an_invalid_query_is_400(query: str) -> None:
     """A query that cannot be read is refused with a text, never answered with more than was asked for."""
     response = Server().sap("GET", f"/v1/memories?{query}")
     assert (response.status_code, response.json()["error"]["code"]) == (400, "400")
@@ -190,7 +190,7 @@ def test_a_wrong_query_is_400(query: str) -> None:
 # ---- search ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_search_has_one_scope_and_answers_only_value() -> None:
+def test_a_search_uses_one_scope_and_returns_only_a_value_field() -> None:
     """The scope is the token's tenant with exactly this agent and invoker; defaults are 0.6 and 10."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)
@@ -247,7 +247,7 @@ def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
 # ---- the retention policy --------------------------------------------------------------------------------------------
 
 
-def test_the_policy_exists_from_the_start_and_changes_in_parts() -> None:
+def test_the_policy_always_exists_and_can_be_updated_partially() -> None:
     """Null is off, 0 is everything; what is not given stays."""
     server = Server()
     path = "/v1/admin/retentionConfig"
@@ -266,7 +266,7 @@ def test_the_policy_exists_from_the_start_and_changes_in_parts() -> None:
 
 
 @pytest.mark.parametrize("days", [-1, 1.5, "30", True, 10**9])
-def test_a_wrong_number_of_days_is_400(days: Any) -> None:
+def test_an_invalid_number_of_days_is_400(days: Any) -> None:
     """Days are whole numbers from 0."""
     response = Server().sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": days})
     assert response.status_code == 400
@@ -292,7 +292,7 @@ def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
 @pytest.mark.parametrize(
     ("reason", "status"), [(Reason.TOO_LARGE, 400), (Reason.INVALID, 400), (Reason.MALFORMED, 400)]
 )
-def test_a_refusal_has_its_status_and_text(reason: Reason, status: int) -> None:
+def test_a_rejection_keeps_its_status_and_text(reason: Reason, status: int) -> None:
     """What the domain says is what the caller reads."""
     server = Server(World(answer=lambda _: Rejected(reason, "because")))
     response = server.sap("POST", "/v1/memories", json=MEMORY)

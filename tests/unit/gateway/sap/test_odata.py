@@ -48,14 +48,14 @@ def test_any_text_is_parsed_or_raises_a_service_error_with_a_position(text: str)
         assert "position" in problem.detail  # noqa: PT017 - most texts are no filter, some are
 
 
-def test_the_sdks_own_examples() -> None:
+def test_the_sdks_example_filters_are_parsed() -> None:
     """The filters of the wire contract are read as written there."""
     text = "agentID eq 'ag''ent' and contains(content, 'dark'' mode')"
     assert parse_filter(text, MEMORY_FIELDS) == Filter(agent="ag'ent", contains=(Match("content", "dark' mode"),))
     assert parse_filter("contains( content,'a' )", MEMORY_FIELDS) == Filter(contains=(Match("content", "a"),))
 
 
-def test_targets_may_repeat() -> None:
+def test_a_filter_may_use_the_same_field_twice() -> None:
     """Two `contains` on one target both hold; two equal `eq` are one."""
     text = "contains(content, 'a') and contains(content, 'b') and agentID eq 'x' and agentID eq 'x'"
     assert parse_filter(text, MEMORY_FIELDS) == Filter(
@@ -94,7 +94,7 @@ def test_contradicting_equalities_match_nothing() -> None:
         ("agentID eq null", 12),
     ],
 )
-def test_a_mistake_is_named_with_its_place(text: str, at: int) -> None:
+def test_a_syntax_error_is_reported_with_its_position(text: str, at: int) -> None:
     """What is not in the grammar is refused, and the text says where."""
     with pytest.raises(ServiceError) as caught:
         parse_filter(text, MEMORY_FIELDS)
@@ -111,7 +111,7 @@ def test_a_mistake_is_named_with_its_place(text: str, at: int) -> None:
         ({"top": "1", "other": "x"}, 0, None, False),
     ],
 )
-def test_paging_is_read_without_a_bound(given_: dict[str, str], skip: int, top: int | None, counted: bool) -> None:
+def test_top_and_skip_have_no_upper_limit(given_: dict[str, str], skip: int, top: int | None, counted: bool) -> None:
     """`$top` and `$skip` may be as large as anyone likes; options without a dollar sign are not ours."""
     found = parse_listing({name: [text] for name, text in given_.items()}, MEMORY_FIELDS)
     assert found == (Filter(), skip, top, counted)
@@ -128,13 +128,13 @@ def test_paging_is_read_without_a_bound(given_: dict[str, str], skip: int, top: 
         *({name: ["x"]} for name in ("$orderby", "$search", "$select", "$expand", "$", "$Filter")),
     ],
 )
-def test_wrong_options_are_refused(given_: dict[str, Any]) -> None:
+def test_invalid_options_are_refused(given_: dict[str, Any]) -> None:
     """No option is ignored silently: a list that is not what was asked for looks like one that is."""
     with pytest.raises(ServiceError):
         parse_listing(given_, MEMORY_FIELDS)
 
 
-def test_a_filter_has_a_bound_of_conditions() -> None:
+def test_a_filter_has_at_most_50_conditions() -> None:
     """Each `contains` reads every text of its scope; the fifty-first is refused, and none is left out."""
     most = " and ".join(["contains(content, 'x')"] * 50)
     found = parse_filter(most, MEMORY_FIELDS)
