@@ -1,4 +1,4 @@
-"""Workers' proposals on the embedded server: users' commands come first, and all are answered."""
+"""On the embedded server, users' commands take priority over workers' proposals, and all are answered."""
 
 from __future__ import annotations
 
@@ -37,19 +37,18 @@ def expiry(identifier: str) -> Envelope:
 
 
 def place(outcome: Outcome) -> int:
-    """Return where in the log a command stands."""
+    """Return a command's offset in the log."""
     assert outcome.source is not None
     return outcome.source.offset
 
 
 @pytest.fixture
 def core(tmp_path: Path) -> LogLoop:
-    """Return a core that has not begun: what is said to it waits."""
+    """Return a core that is not started, so submitted commands wait."""
     return LogLoop(FolderFiles(tmp_path), Rules())
 
 
 def test_a_users_command_overtakes_waiting_proposals(core: LogLoop) -> None:
-    """However many there are; with him come a few, and their outcomes are in their order."""
     proposals = [expiry(make_id(NOON, n, bytes(32), n)) for n in range(200)]
 
     async def story() -> None:
@@ -71,7 +70,7 @@ def test_a_users_command_overtakes_waiting_proposals(core: LogLoop) -> None:
 
 
 def test_proposals_are_not_starved_by_constant_user_writes(core: LogLoop, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A few in each round, or what is due would be put off for ever."""
+    """A few proposals run in each round. Otherwise due work could be postponed forever."""
     monkeypatch.setattr(pending_commands, "_BATCH_COMMANDS", 20)
 
     async def story() -> None:
@@ -83,7 +82,7 @@ def test_proposals_are_not_starved_by_constant_user_writes(core: LogLoop, monkey
         ]
         await asyncio.sleep(0)
         await asyncio.to_thread(core.start)
-        # 20 users and 3 proposals a round.
+        # Each round has 20 user commands and 3 proposals.
         assert [place(outcome) for outcome in await waiting] == [*range(20, 23), *range(43, 46), *range(66, 69), 89]
         await asyncio.gather(*users)
 
@@ -94,7 +93,6 @@ def test_proposals_are_not_starved_by_constant_user_writes(core: LogLoop, monkey
 
 
 def test_a_proposal_is_projected_before_it_is_answered(core: LogLoop) -> None:
-    """The views no longer show it; proposed again, there is nothing to do."""
 
     async def story() -> None:
         added = await core.commands.submit(said(sample_commands.add_memory("text")))

@@ -1,4 +1,4 @@
-"""The folder, the backup and the list of erasures that each release wrote open and restore whole."""
+"""The folder, backup and erasure list written by each release can be opened and restored completely."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def check_folder(run: Run, folder: Path, memories: list[str]) -> None:
 
 
 def test_a_released_backup_is_restored_with_its_released_list(run: Run, release: str) -> None:
-    """A list from before 0.2.0 has no identity, and the restore says what it cannot know."""
+    """A list from before 0.2.0 does not identify its log, so the restore warns about what it may lack."""
     assert b"asthma" in Path("backup.tar").read_bytes()
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
     assert restored.code == 0, restored
@@ -63,7 +63,7 @@ def test_a_released_backup_is_restored_with_its_released_list(run: Run, release:
 
 
 def test_a_released_folder_opens_and_its_new_erasure_list_works_with_its_released_backup(run: Run) -> None:
-    """The new list replaces the released one, which the list of another log does not."""
+    """The new list may overwrite the released one, because both belong to the same log."""
     check_folder(run, FOLDER, ["Bob likes tea.", "Bob came later."])
     assert run("clients", "create", "--tenant", "acme", where=Path("other")).code == 0
     assert "another log" in run("erasures", "list", "erasures.jsonl", where=Path("other")).err

@@ -1,4 +1,4 @@
-"""What users decided under a release holds after the upgrade, after its memories are erased, and after a restore."""
+"""Users' decisions from an earlier release survive an upgrade, the erasure of their memories, and a restore."""
 
 import sqlite3
 import tarfile

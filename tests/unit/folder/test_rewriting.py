@@ -1,4 +1,4 @@
-"""A rewrite of the database happens when it hurts least, and fails nobody's write."""
+"""The database is rewritten when that is least disruptive, and no write fails because of it."""
 
 import asyncio
 import sqlite3
@@ -76,7 +76,7 @@ def test_guarantee_7_a_large_folder_is_rewritten_when_it_is_closed_and_not_when_
 
 
 def test_a_search_does_not_wait_for_the_write_lock_to_store_its_cache(folder):
-    """A rewrite holds that lock throughout. The search of so many new messages makes a block for the cache."""
+    """A rewrite holds that lock throughout. Searching this many new messages creates a block for the cache."""
     with Memory(folder) as memory, ThreadPoolExecutor(1) as pool:
         notes = [{"role": "user", "text": f"Note {number} is about tea."} for number in range(150)]
         memory.conversation("notes", user="bob").add_many(notes)
@@ -114,7 +114,7 @@ def test_guarantee_7_the_next_program_finishes_a_rewrite_that_a_killed_holder_po
 def test_a_large_folders_receipt_waits_for_the_erasers_last_round(folder, monkeypatch):
     monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
     monkeypatch.setattr(receipts, "_CATCH_UP_TIMEOUT_SECONDS", 60)
-    # One fact in each slow round: the last one erases the owner's name, when the views have no row of it any more.
+    # Each slow round erases one fact. The last erases the owner's name, after its rows have left the views.
     monkeypatch.setattr(log_loop, "BESIDE", 1)
     monkeypatch.setattr(log_loop, "_ERASING_WAIT_SECONDS", 0.6)
 

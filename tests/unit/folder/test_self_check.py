@@ -1,4 +1,4 @@
-"""A server notices by itself what was edited behind its back: while it works, and without being in anybody's way."""
+"""A running server detects edits to its files in the background, without slowing other work."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ FOUND = (*tampering.OF_THE_VIEWS, tampering.flip_value, tampering.flip_header, t
 
 @pytest.fixture(scope="module")
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Give a database with a past of some hundred facts, erasures among them."""
+    """Provide a database with a few hundred facts, including erasures."""
     path = tmp_path_factory.mktemp("scene") / "mnemolog.db"
     scenes.make(path, 3, 300)
     return path
 
 
 async def integrity(path: Path, *, share: float = 1e9) -> Integrity:
-    """Go one round through a database."""
+    """Run one round of the check on a database."""
     store = SqliteStore(lambda: connect(path, durable=False))
     check = SelfCheck(
         lambda: connect(path, durable=False), store, path.with_name("last-whole"), lambda: NOW, share=share
@@ -60,7 +60,6 @@ async def integrity(path: Path, *, share: float = 1e9) -> Integrity:
 
 @pytest.mark.parametrize("seed", range(3, 6))
 def test_a_log_with_erasures_passes_the_check(tmp_path: Path, seed: int) -> None:
-    """And the next start knows when that was."""
     path = tmp_path / "mnemolog.db"
     scenes.make(path, seed, 150)
     found = asyncio.run(integrity(path))
@@ -70,7 +69,6 @@ def test_a_log_with_erasures_passes_the_check(tmp_path: Path, seed: int) -> None
 
 @pytest.mark.parametrize("change", FOUND)
 def test_an_edit_is_noticed(scene: Path, tmp_path: Path, change: tampering.Change) -> None:
-    """A bit of a fact, a field, a row, a place or a size: one of them in a copy each time."""
     for number in range(4):
         path = tmp_path / f"{number}" / "mnemolog.db"
         path.parent.mkdir()
@@ -83,7 +81,6 @@ def test_an_edit_is_noticed(scene: Path, tmp_path: Path, change: tampering.Chang
 
 
 def test_an_edited_row_is_refused_and_rebuilt_at_the_next_start(scene: Path, tmp_path: Path) -> None:
-    """By its key, in a list and in a filter; reads of others are answered."""
     path = tmp_path / "mnemolog.db"
     shutil.copy(scene, path)
 
@@ -126,7 +123,6 @@ def test_an_edited_row_is_refused_and_rebuilt_at_the_next_start(scene: Path, tmp
 
 
 def test_the_check_keeps_to_its_cpu_share(scene: Path, tmp_path: Path) -> None:
-    """What it works in one step, it waits for many times over."""
     path = tmp_path / "mnemolog.db"
     shutil.copy(scene, path)
     wall, worked = time.monotonic(), time.thread_time()
@@ -136,7 +132,6 @@ def test_the_check_keeps_to_its_cpu_share(scene: Path, tmp_path: Path) -> None:
 
 
 def test_concurrent_writes_are_not_reported_as_differences(tmp_path: Path) -> None:
-    """Rounds go on beside writes, changes and erasures, also of conversations that are longer than a step."""
     folder = FolderFiles(tmp_path)
     core = LogLoop(folder, Rules())
     core.start()

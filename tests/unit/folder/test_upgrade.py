@@ -1,4 +1,4 @@
-"""An upgrade: this code opens the data folder of each release before it, and loses, alters and refuses nothing."""
+"""The current code opens the data folder of every earlier release without losing or changing anything."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def everything(path: Path) -> list[FactRecord]:
 
 @pytest.mark.parametrize("released", sorted(FOLDERS.glob("*.db.gz")), ids=lambda path: path.name)
 def test_a_released_folder_is_upgraded_and_still_verifies(released: Path, run: Run, data: Path) -> None:
-    """Old decisions come out the same, old views are right or made anew, what was undecided is decided, all goes on.
+    """Old decisions are reproduced, views are correct or rebuilt, and pending commands are decided.
 
     If views differ: `VERSION` in `projections/views/__init__.py` must be raised with every change of a view.
     """

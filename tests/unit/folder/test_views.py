@@ -1,4 +1,4 @@
-"""The views of an earlier release are rebuilt without an alarm, and nothing goes with them."""
+"""The views of an earlier release are rebuilt without a false alarm or any loss of data."""
 
 import shutil
 import sqlite3

@@ -1,4 +1,4 @@
-"""No acknowledged write depends on what else a process opens, or on a file that somebody has removed."""
+"""Acknowledged writes survive when a process opens the folder's files, or someone deletes the write-ahead log."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_pat
 
 @posix
 def test_another_process_does_not_truncate_the_index_of_a_log_in_use(tmp_path: Path) -> None:
-    """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
+    """A process that believes it is alone truncates `-shm`, which this process has memory-mapped."""
     if not hasattr(pytest.importorskip("fcntl"), "F_OFD_SETLK"):
         pytest.skip("this Python has no locks that outlast the closing of another descriptor")
     index = tmp_path / "mnemolog.db-shm"
@@ -91,7 +91,7 @@ def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
     second = folder.connection()
     first.close()
     assert folder.write_ahead_log.exists()
-    del second  # a forgotten connection counts as closed
+    del second  # an unreferenced connection counts as closed
     gc.collect()
     assert [file.name for file in tmp_path.iterdir()] == ["mnemolog.db"]
     assert len(list(Path("/dev/fd").iterdir())) <= descriptors
@@ -111,7 +111,7 @@ def test_the_programs_own_connection_keeps_its_locks(tmp_path: Path) -> None:
 @posix
 @pytest.mark.parametrize("suffixes", [["-wal"], ["-shm"], ["-wal", "-shm"]])
 def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffixes: list[str]) -> None:
-    """It writes nothing more to the deleted file: a copy of the folder has everything that was acknowledged."""
+    """It stops writing to the deleted file, so a copy of the folder has every acknowledged write."""
     folder = tmp_path / "memory"
     with Memory(folder) as memory:
         memory.add("before", user="ann")
@@ -129,9 +129,9 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
 def test_deleting_the_log_while_a_thread_connects_causes_no_crash(
     tmp_path: Path, thread: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """These threads connect after the folder has been opened, and SQLite tells them of a failing disk."""
+    """These threads connect after the folder is open, and SQLite reports the deletion to them as a disk error."""
     written, deleted = threading.Event(), threading.Event()
-    is_frozen = FolderFiles.is_frozen  # the last question before a connection is made
+    is_frozen = FolderFiles.is_frozen  # the last check before a connection is made
 
     def delete_first(folder: FolderFiles) -> bool:
         if threading.current_thread().name == thread and not deleted.is_set():

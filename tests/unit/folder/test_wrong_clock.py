@@ -1,4 +1,4 @@
-"""A wrong clock gives no key two memories, and no time is stored that cannot be shown."""
+"""A wrong clock never gives a key two memories, and times that cannot be displayed are not stored."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def add_with_clock_ahead(folder: Path, ahead: timedelta, text: str, **options: s
 def test_after_the_clock_is_set_back_writes_and_reads_agree_on_what_has_expired(
     tmp_path: Path, ahead: timedelta
 ) -> None:
-    """The log's time is past the expiry, and the clock is not. The auditor decides the commands the same way."""
+    """The log's time is past the expiry, but the clock is not. An audit must reach the same decisions."""
     add_with_clock_ahead(tmp_path, ahead, "Ann likes tea.", user="ann")
     expires = datetime.now(UTC) + timedelta(minutes=10)
     with Memory(tmp_path) as memory:
@@ -62,7 +62,7 @@ def test_after_the_clock_is_set_back_writes_and_reads_agree_on_what_has_expired(
 def test_a_memory_that_has_lost_its_key_does_not_return_when_the_clock_is_corrected(
     tmp_path: Path, ahead: timedelta, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It had expired by the wrong clock, and the retention worker had not come yet."""
+    """It had expired according to the wrong clock, and the retention worker had not run yet."""
     monkeypatch.setattr("mnemolog.server.retention.loop.RetentionLoop.run", lambda _: asyncio.sleep(0))
     with Memory(tmp_path) as memory:
         memory.add("Room A", user="ann", key="room", expires=datetime.now(UTC) + timedelta(minutes=10))
@@ -72,7 +72,7 @@ def test_a_memory_that_has_lost_its_key_does_not_return_when_the_clock_is_correc
 
 
 def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> None:
-    """Dates never fall within a slot, so those of different conversations tie."""
+    """Timestamps never decrease within a slot, so messages in different conversations can have the same one."""
     add_with_clock_ahead(tmp_path, timedelta(days=3), "Ann likes tea.", user="ann")
     with Memory(tmp_path) as memory:
         for number in range(20):
@@ -81,7 +81,7 @@ def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> N
 
 
 def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
-    """It may still bound a search, where it is not stored."""
+    """It is still allowed as a search bound, because that is not stored."""
     with Memory(tmp_path) as memory:
         for created in UNWRITABLE:
             with pytest.raises(Invalid, match="years 1 and 9999"):
@@ -103,7 +103,7 @@ def test_a_published_event_with_an_unrepresentable_time_is_refused(created: str)
 
 
 def test_unrepresentable_times_stored_by_an_earlier_release_are_readable(tmp_path: Path) -> None:
-    """They are shown as the first and the last time that there is, and the log still verifies."""
+    """They are shown as the earliest and latest possible times, and the log still verifies."""
     owner = {"agent": "assistant", "invoker": "bob"}
     slot = slot_of_command("local", "", sample_commands.add_memory("jazz", **owner))
     kinds = [

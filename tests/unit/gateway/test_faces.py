@@ -1,4 +1,4 @@
-"""The rules that hold for every response, for input of every kind, and the pages about the face."""
+"""Rules that hold for every response and every kind of input, and the API's documentation pages."""
 
 from __future__ import annotations
 
@@ -89,7 +89,6 @@ def checked(response: Any) -> Any:
     ],
 )
 def test_an_unknown_path_is_404_without_a_redirect(path: str) -> None:
-    """Slashes are exact on both faces, and the 404 has a body in the shape of its face."""
     response = Server().send("GET", path)
     assert response.status_code == 404
     checked(response)
@@ -124,7 +123,6 @@ def test_native_fields_on_the_sap_route_point_to_the_native_route() -> None:
 
 @pytest.mark.parametrize("method", ["PUT", "OPTIONS", "TRACE", "FOO"])
 def test_an_unsupported_method_is_405(method: str) -> None:
-    """The 405 has a body, and names all methods of the path."""
     for path, allowed in (("/v1/memories", {"GET", "HEAD", "POST"}), (SPACE, {"GET", "HEAD", "PATCH", "DELETE"})):
         response = Server().send(method, path)
         assert response.status_code == 405
@@ -133,16 +131,16 @@ def test_an_unsupported_method_is_405(method: str) -> None:
 
 
 def test_double_slashes_and_absolute_targets_are_normalized() -> None:
-    """`//v1/…` of the older SDK and a proxy's absolute target lead where they should."""
+    """The older SDK sends `//v1/…`, and proxies send absolute targets."""
     server = Server()
     assert server.sap("GET", "http://server//v1/memories").status_code == 200
     assert raw(server, path="http://server/health/live")[0] == 200
-    assert raw(server, path="http://server")[0] == 200  # the page for people
+    assert raw(server, path="http://server")[0] == 200  # the start page
 
 
 @pytest.mark.parametrize("host", [b"", b"a b", b"[", b"[::1", b"\xff\xfe", b"evil.example", b"x:y:z"])
 def test_any_host_is_served(host: bytes) -> None:
-    """There is no list of allowed hosts, and a broken one breaks nothing."""
+    """There is no list of allowed hosts, and a malformed host does no harm."""
     assert raw(Server(), headers=[(b"host", host)])[0] == 200
     status, body = raw(Server(), path="/v1/memories", headers=[(b"host", host)])
     assert (status, json.loads(body)["error"]["code"]) == (401, "401")
@@ -158,7 +156,7 @@ def test_a_get_or_delete_may_carry_a_content_type_without_a_body() -> None:
 
 
 def test_an_unexpected_exception_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
-    """Neither the answer nor the log repeats a message that may hold what a caller wrote."""
+    """The message may contain a caller's text, so it is left out of both the response and the log."""
     server = Server(World(broken=True), no_auth=True)
     for path in (f"/v1/memories({id_in(1)})", SPACE):
         with caplog.at_level(logging.ERROR):
@@ -170,7 +168,6 @@ def test_an_unexpected_exception_is_500_without_its_message(caplog: pytest.LogCa
 
 
 def test_an_exception_in_other_middleware_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
-    """Also an error of other middleware gets JSON, and a log line without its message."""
 
     class Failing:
         def __init__(self, app: Any) -> None:
@@ -190,7 +187,6 @@ def test_an_exception_in_other_middleware_is_500_without_its_message(caplog: pyt
 
 
 def test_head_is_served() -> None:
-    """A GET can be asked for its head."""
     assert Server().send("HEAD", "/health/live").status_code == 200
 
 
@@ -220,7 +216,6 @@ def test_head_is_served() -> None:
     ],
 )
 def test_a_body_that_is_not_a_json_object_is_a_client_error(content: bytes) -> None:
-    """Broken JSON, broken UTF-8, numbers without bound, half surrogates, deep nesting: 400 or 422, nothing stored."""
     server = Server(no_auth=True)
     for method, path in BODIES:
         response = server.send(method, path, content=content)
@@ -231,7 +226,6 @@ def test_a_body_that_is_not_a_json_object_is_a_client_error(content: bytes) -> N
 
 
 def test_json_nesting_is_limited_to_100_levels() -> None:
-    """A hundred levels are kept verbatim."""
     server = Server(no_auth=True)
     metadata: dict[str, Any] = {}
     for _ in range(98):
@@ -242,7 +236,7 @@ def test_json_nesting_is_limited_to_100_levels() -> None:
 
 @pytest.mark.parametrize(("method", "path"), BODIES)
 def test_a_body_that_is_too_large_is_refused(method: str, path: str) -> None:
-    """400 on `/v1` and 422 on `/api/v2`, never 413 there: that would be sent again ten times."""
+    """The status is 400 on `/v1` and 422 on `/api/v2`, where the SDK would retry a 413 ten times."""
     server = Server(no_auth=True, max_body=1_000)
     response = server.send(method, path, content=b'{"content": "' + b"x" * 2_000 + b'"}')
     assert response.status_code == (422 if path.startswith("/api") else 400)
@@ -252,20 +246,18 @@ def test_a_body_that_is_too_large_is_refused(method: str, path: str) -> None:
 
 @pytest.mark.parametrize("declared", [b"99999999999", b"9" * 30, b"nonsense", b"-1"])
 def test_a_declared_length_is_trusted_only_if_it_is_too_large(declared: bytes) -> None:
-    """A body announced beyond all measure is refused unread; a length that is none does no harm."""
+    """An oversized body is refused without being read, and an invalid length does no harm."""
     status, _ = raw(Server(no_auth=True), "POST", "/v1/memories", [(b"content-length", declared)], [b"{}"])
     assert status == 400
 
 
 def test_an_endless_body_is_cut_off() -> None:
-    """A stream without end is read for a while, never kept, and refused."""
     server = Server(no_auth=True, max_body=1_000)
     status, body = raw(server, "POST", "/v1/memories", [], [b"x" * (1 << 20)] * 1_000)
     assert (status, json.loads(body)["error"]["code"]) == (400, "400")
 
 
 def test_a_truncated_body_is_400_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """A client that hangs up is nobody's error."""
     assert raw(Server(no_auth=True), "POST", "/v1/memories", [], None)[0] == 400
     assert caplog.text == ""
 
@@ -273,7 +265,6 @@ def test_a_truncated_body_is_400_and_not_logged(caplog: pytest.LogCaptureFixture
 @settings(max_examples=scale_examples(60), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.sampled_from(BODIES), st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5))
 def test_no_json_object_causes_a_500(route: tuple[str, str], body: dict[str, Any]) -> None:
-    """Any values in any fields: accepted, or refused by a 4xx that its SDK can read."""
     method, path = route
     response = Server(no_auth=True).send(method, path, json=body)
     assert response.status_code < 500
@@ -289,7 +280,6 @@ def test_no_json_object_causes_a_500(route: tuple[str, str], body: dict[str, Any
     st.lists(st.tuples(st.sampled_from([b"authorization", b"mnemolog-position", b"host"]), st.binary(max_size=20))),
 )
 def test_no_query_and_no_header_causes_a_500(path: str, query: bytes, headers: list[tuple[bytes, bytes]]) -> None:
-    """Raw bytes in the query string and in headers: an answer or a 4xx, never a 500."""
     status, body = raw(Server(no_auth=True), path=path, headers=headers, query=query)
     assert status < 500
     assert isinstance(json.loads(body), dict)
@@ -299,7 +289,6 @@ def test_no_query_and_no_header_causes_a_500(path: str, query: bytes, headers: l
 
 
 def test_the_readiness_check_lists_what_is_missing() -> None:
-    """Live as long as the process runs, ready when nothing is missing."""
     server = Server()
     assert server.send("GET", "/health/live").json() == {"status": "live"}
     assert server.send("GET", "/health/ready").json() == {"status": "ready"}
@@ -312,7 +301,7 @@ def test_the_readiness_check_lists_what_is_missing() -> None:
 
 
 def test_the_openapi_document_lists_exactly_the_served_routes() -> None:
-    """The document is made from the table that the routes are made from; this says so from outside."""
+    """Both are built from the same table. This checks the result independently."""
     server = Server()
     document = server.send("GET", "/openapi.json").json()
     described = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
@@ -326,7 +315,6 @@ def test_the_openapi_document_lists_exactly_the_served_routes() -> None:
 
 
 def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
-    """References lead somewhere, operations have names of their own, parameters are those of the path."""
     document = Server().send("GET", "/openapi.json").json()
     text = json.dumps(document)
     for name in re.findall(r'"\$ref": "([^"]*)"', text):
@@ -341,7 +329,7 @@ def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
 
 
 def test_each_response_schema_has_a_unique_name_and_valid_examples() -> None:
-    """Two schemas of one name would describe each other's responses."""
+    """Two schemas with the same name would describe each other's responses."""
     document = Server().send("GET", "/openapi.json").json()
     assert EXAMPLES.keys() <= document["components"]["schemas"].keys()
     for name, schema in document["components"]["schemas"].items():
@@ -351,9 +339,8 @@ def test_each_response_schema_has_a_unique_name_and_valid_examples() -> None:
 
 
 def test_every_example_in_the_openapi_document_is_accepted() -> None:
-    """What the document shows works: each body example gets its status or, where its target is missing, 404."""
     for operation in operations():
-        if operation.body is None or operation.path.startswith("/people"):  # nobody is in this little world
+        if operation.body is None or operation.path.startswith("/people"):  # the test server has no people
             continue
         path = re.sub(r"{sequence}", "0", re.sub(r"{(id|space|session)}", id_in(1), operation.path))
         response = Server(no_auth=True).send(operation.method, path, json=operation.example)
@@ -361,7 +348,6 @@ def test_every_example_in_the_openapi_document_is_accepted() -> None:
 
 
 def test_the_docs_page_lists_every_path_and_loads_nothing_external() -> None:
-    """The page shows every path, and asks no other server for anything."""
     response = Server().send("GET", "/docs")
     assert response.headers["content-type"].startswith("text/html")
     assert all(operation.path in response.text for operation in operations())
@@ -370,7 +356,6 @@ def test_the_docs_page_lists_every_path_and_loads_nothing_external() -> None:
 
 
 def test_the_page_has_an_index_and_the_fields_of_each_request_and_answer() -> None:
-    """Each route's own section has them, and each link on the page leads somewhere."""
     server = Server()
     page, document = server.send("GET", "/docs").text, server.send("GET", "/openapi.json").json()
     sections = dict(re.findall(r'<section id="([^"]+)">(.*?)</section>', page, re.DOTALL))
@@ -401,7 +386,7 @@ def raw(
     chunks: list[bytes] | None = None,
     query: bytes = b"",
 ) -> tuple[int, bytes]:
-    """Send what no client would, straight into the app; without chunks the client hangs up instead."""
+    """Send a raw ASGI request that no client would. Without chunks, the client disconnects."""
     scope = {
         "type": "http",
         "asgi": {"version": "3.0"},
@@ -432,7 +417,7 @@ def raw(
 
 
 def test_published_operation_ids_stay_the_same() -> None:
-    """Generated clients name their functions after them; new operations bring new ones, none is used twice."""
+    """Generated clients name their functions after these ids."""
     ids = {f"{operation.method} {operation.path}": operation.operation_id for operation in operations()}
     published = json.loads((Path(__file__).parents[2] / "golden" / "operation-ids.json").read_bytes())
     assert {path: ids.get(path) for path in published} == published
@@ -440,7 +425,6 @@ def test_published_operation_ids_stay_the_same() -> None:
 
 
 def test_the_start_page_shows_whether_the_server_is_ready() -> None:
-    """The page needs nothing else, leads to the documentation, and shows what a reason says as text."""
     server = Server()
     page = server.send("GET", "/")
     assert (page.status_code, page.headers["content-type"]) == (200, "text/html; charset=utf-8")

@@ -1,4 +1,4 @@
-"""Requests are watched by their route's template, and the figures are for whoever has the token for them."""
+"""Requests are monitored by route template, and metrics require their own token."""
 
 from __future__ import annotations
 
@@ -21,19 +21,17 @@ OURS = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-01"
 
 @dataclasses.dataclass
 class Seen:
-    """A watcher that remembers, with a span of its own if it is given one."""
+    """A watcher that records its calls, and can have its own span."""
 
     trace: str = ""
     begun_with: list[tuple[str, bool]] = dataclasses.field(default_factory=list)
     answers: list[tuple[str, str, int, str]] = dataclasses.field(default_factory=list)
 
     def start_request(self, trace: str, *, traced: bool) -> Seen:
-        """Remember."""
         self.begun_with.append((trace, traced))
         return self
 
     def record_response(self, *how: Any) -> None:
-        """Remember."""
         self.answers.append(how)
 
 
@@ -49,7 +47,7 @@ def ask(app: ASGIApp, method: str, url: str, **request: Any) -> httpx.Response:
 
 
 async def figures() -> bytes:
-    """Return a page."""
+    """Return a metrics page."""
     return b"mnemolog_info 1.0\n"
 
 
@@ -57,7 +55,7 @@ MEMORY = {"agentID": "a", "invokerID": "b", "content": "tea"}
 
 
 def test_a_request_is_labelled_by_its_route_template() -> None:
-    """An id in a path, and a path or method that there is not, become no label; a write names its command."""
+    """Ids, unknown paths and unknown methods never become labels."""
     seen, server = Seen(), Server(no_auth=True)
     app = MonitoringMiddleware(server.app, seen)
     added = ask(app, "POST", "/v1/memories", json=MEMORY)
@@ -73,7 +71,7 @@ def test_a_request_is_labelled_by_its_route_template() -> None:
 
 
 def test_requests_rejected_by_the_readiness_gate_are_counted() -> None:
-    """A gateway that has not reached Kafka counts its refusals, and shows health and figures."""
+    """A gateway that has not reached Kafka still serves health checks and metrics."""
     seen, server = Seen(), Server(figures=figures, no_auth=True)
     app = MonitoringMiddleware(ReadinessGate(server.app, lambda: False), seen)
     assert [ask(app, "GET", path).status_code for path in ("/v1/memories", "/health/live", "/metrics")] == [
@@ -85,7 +83,6 @@ def test_requests_rejected_by_the_readiness_gate_are_counted() -> None:
 
 
 def test_an_exception_without_a_response_is_counted_as_500() -> None:
-    """Also where no answer was sent at all."""
 
     async def broken(*_: object) -> None:
         raise RuntimeError
@@ -102,7 +99,7 @@ def test_an_exception_without_a_response_is_counted_as_500() -> None:
 
 @pytest.mark.parametrize(("ours", "carried"), [("", CALLER), (OURS, OURS)])
 def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> None:
-    """Traced here, that of this server, a child of the caller's; else the caller's own; also on `POST /commands`."""
+    """If this server traces, that is its own span, a child of the caller's. Otherwise it is the caller's span."""
     seen, server = Seen(ours), Server(no_auth=True)
     app = MonitoringMiddleware(server.app, seen)
     ask(app, "POST", "/v1/memories", json=MEMORY, headers={"traceparent": CALLER})
@@ -121,7 +118,6 @@ def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> N
 
 @pytest.mark.parametrize("path", ["/metrics", "/health/live", "/health/ready"])
 def test_metrics_and_health_requests_are_not_traced(path: str) -> None:
-    """It is counted all the same."""
     seen = Seen()
     ask(MonitoringMiddleware(Server(figures=figures, no_auth=True).app, seen), "GET", path)
     assert seen.begun_with == [("", False)]
@@ -134,7 +130,6 @@ def bearer(token: str) -> dict[str, str]:
 
 
 def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential() -> None:
-    """A tenant's credential opens them as little as none does; the token set for them does."""
     server = Server(figures=figures, metrics_token="for prometheus")
     refused: list[Callable[[], httpx.Response]] = [
         lambda: server.send("GET", "/metrics"),
@@ -155,7 +150,6 @@ def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential
 
 
 def test_metrics_are_401_without_a_metrics_token() -> None:
-    """And the answer says which setting opens them; without authentication they are as open as all else."""
     server = Server(figures=figures)
     for headers in ({}, bearer(""), bearer("x")):
         answer = server.send("GET", "/metrics", headers=headers)

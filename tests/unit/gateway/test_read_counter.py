@@ -1,4 +1,4 @@
-"""The usage log at the face: who reads what is counted, in bounded memory, and auditors see it."""
+"""The gateway counts reads for the usage log in bounded memory, and auditors can see them."""
 
 from __future__ import annotations
 
@@ -25,18 +25,17 @@ class Clock:
     now = NOW // HOUR * HOUR
 
     def __call__(self) -> int:
-        """Return the time."""
         return self.now
 
 
 def a_recorder(clock: Clock | None = None, **options: Any) -> Recorder:
-    """Return a recorder with random bytes of its own kind."""
+    """Return a recorder with deterministic random bytes."""
     given = iter(range(1 << 20))
     return Recorder(clock or Clock(), lambda n: next(given).to_bytes(n, "big"), **options)
 
 
 def taken(recorder: Recorder) -> Sequence[UsageRecord]:
-    """Take what has changed, as written."""
+    """Take the changed records, and mark them as written."""
     found = recorder.take()
     recorder.mark_written()
     return found
@@ -46,7 +45,7 @@ def taken(recorder: Recorder) -> Sequence[UsageRecord]:
 
 
 def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
-    """However many requests come; at the end all that is newer; what could not be written comes again."""
+    """At shutdown, all newer uses are written. A failed write is retried."""
     clock = Clock()
     recorder = a_recorder(clock)
     recorder.record_use("acme", "token/a")
@@ -66,7 +65,7 @@ def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
 
 
 def test_reads_of_one_kind_accumulate_in_one_record() -> None:
-    """Its counts rise under one key, whose slot is the scope's; another actor, action or scope has one of its own."""
+    """A different actor, action or scope gets its own record."""
     clock = Clock()
     recorder = a_recorder(clock)
     recorder.record_read("acme", "client/a", "search", ANN, 2)
@@ -84,7 +83,6 @@ def test_reads_of_one_kind_accumulate_in_one_record() -> None:
 
 
 def test_a_new_hour_begins_a_new_record() -> None:
-    """And lets go of those whose hour is over once they are written."""
     clock = Clock()
     recorder = a_recorder(clock)
     recorder.record_read("acme", "a", "read", ANN, 1)
@@ -100,7 +98,7 @@ def test_a_new_hour_begins_a_new_record() -> None:
 
 
 def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
-    """Written records make room, the oldest first; unwritten ones do not, and then new reads are dropped."""
+    """Written records are evicted oldest first. If all are unwritten, new reads are dropped."""
     recorder = a_recorder(most=3)
     for n in range(5):
         recorder.record_read("acme", f"a{n}", "read", ANN, 1)
@@ -112,7 +110,6 @@ def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
 
 
 def test_records_that_could_not_be_written_are_retried() -> None:
-    """With its counts of then; nothing of it makes room meanwhile."""
     recorder = a_recorder(most=1)
     recorder.record_read("acme", "a", "read", ANN, 1)
     recorder.take()
@@ -124,7 +121,6 @@ def test_records_that_could_not_be_written_are_retried() -> None:
 
 
 def test_query_texts_are_kept_only_if_configured() -> None:
-    """The newest twenty, each once."""
     silent, telling = a_recorder(), a_recorder(queries=True)
     for recorder in (silent, telling):
         for n in (0, 0, *range(25)):
@@ -134,7 +130,6 @@ def test_query_texts_are_kept_only_if_configured() -> None:
 
 
 def test_erased_usage_is_not_written_again() -> None:
-    """The next read of it begins anew."""
     recorder = a_recorder()
     recorder.record_read("acme", "a", "read", ANN, 1)
     recorder.record_read("acme", "a", "read", UsageScope("bot", "bob"), 1)
@@ -159,14 +154,14 @@ class Kept:
         self.server = Server(world, recorder=self.recorder, usage=self.usage)
 
     def counted(self) -> list[tuple[str, UsageScope, int, int]]:
-        """Return what was counted since the last time: action, scope, calls, found; and write it."""
+        """Write the records counted since the last call, and return their action, scope, calls and hits."""
         found = taken(self.recorder)
         asyncio.run(self.usage.write(found))
         return [(r.action, r.scope, r.calls, r.found) for r in sorted(found, key=lambda r: r.key)]
 
 
 def test_reads_and_searches_of_memories_are_counted() -> None:
-    """By the owner whose they are; a write is none, and a read of nothing is none."""
+    """They are counted by owner. Writes and reads that find nothing are not counted."""
     kept = Kept()
     sap = kept.server.sap
     body = {"agentID": "bot", "invokerID": "ann", "content": "Ann likes tea"}
@@ -187,7 +182,6 @@ def test_reads_and_searches_of_memories_are_counted() -> None:
 
 
 def test_every_audit_read_is_itself_counted() -> None:
-    """Histories, states, searches of the past, and the usage log's own."""
     kept = Kept("auditor")
     sap = kept.server.sap
     for path, asked in (
@@ -205,7 +199,6 @@ def test_every_audit_read_is_itself_counted() -> None:
 
 
 def test_auditors_see_the_usage_of_their_tenant_only() -> None:
-    """By scope, actor and time, the newest within a limit, with the number of all."""
     kept = Kept("auditor")
     for tenant, invoker in (("acme", "ann"), ("acme", "bob"), ("bolt", "ann")):
         kept.recorder.record_read(tenant, "client/a", "search", UsageScope("bot", invoker), 3, "the text of a query")
@@ -226,14 +219,13 @@ def test_auditors_see_the_usage_of_their_tenant_only() -> None:
 
 
 def test_usage_needs_the_auditor_role() -> None:
-    """Neither a client nor a token without the role."""
     kept = Kept()
     assert kept.server.sap("GET", "/audit/usage").status_code == 403
     assert kept.recorder.recorded == 0
 
 
 def test_any_response_with_contents_counts_as_a_read() -> None:
-    """A change that changes nothing shows a space or session whole; previews tell how much there is."""
+    """An empty update returns the whole space or session, and a preview reveals how much data there is."""
     recorder = a_recorder()
     server = Server(World(), recorder=recorder)
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]

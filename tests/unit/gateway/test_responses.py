@@ -1,4 +1,4 @@
-"""Problems: each has a status on each face, and a body that its SDK reads."""
+"""Every error has a status on each API, and a body that the API's SDK can read."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ pytestmark = pytest.mark.unit
 
 
 def test_every_reason_has_a_status_on_each_api() -> None:
-    """No refusal of the domain meets a gap in the table."""
     assert set(STATUS) == set(Reason) | set(Failure)
 
 
 def test_the_datarobot_api_never_returns_a_status_that_its_sdk_retries() -> None:
-    """413, 429, 502, 503 and 504 would be retried ten times, writes too."""
+    """The SDK would retry 413, 429, 502, 503 and 504 ten times, even for writes."""
     answered = {
         render_error(Problem(kind, "why"), "/api/v2/", {}).status_code
         for kind in STATUS
@@ -34,7 +33,7 @@ def test_the_datarobot_api_never_returns_a_status_that_its_sdk_retries() -> None
 @pytest.mark.parametrize("path", ["/v1/memories", "/api/v2/memory/", "/oauth/token", "/", "/api/v22"])
 @pytest.mark.parametrize("kind", [*Reason, *Failure])
 def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | Failure, path: str) -> None:
-    """Neither SDK survives an empty error, another content type or a bare list."""
+    """Both SDKs fail on an empty error, another content type or a bare list."""
     response = render_error(Problem(kind, "why"), path, {"mnemolog-command": "c"})
     assert response.headers["content-type"] == "application/json"
     assert response.headers["mnemolog-command"] == "c"
@@ -44,7 +43,6 @@ def test_every_problem_is_a_json_object_with_a_bare_content_type(kind: Reason | 
 
 
 def test_validation_errors_are_a_list_on_api_v2_and_a_sentence_on_v1() -> None:
-    """`/api/v2` gets FastAPI's shape, `/v1` a message that says where."""
     problem = invalid("must not be blank", "body", "agentID")
     assert json.loads(bytes(render_error(problem, "/api/v2/x/", {}).body)) == {
         "detail": [{"type": "value_error", "loc": ["body", "agentID"], "msg": "must not be blank"}]
@@ -54,7 +52,6 @@ def test_validation_errors_are_a_list_on_api_v2_and_a_sentence_on_v1() -> None:
 
 
 def test_field_errors_use_wire_names_and_echo_no_input() -> None:
-    """A mistake deep in a strategy is found by its wire name; values and long keys do not come back."""
     strategy = {"type": "SECRET", "trigger": {"x" * 5_000: 1}}
     with pytest.raises(ValidationError) as caught:
         NewSession.model_validate({"participants": [], "lifecycle_strategies": [strategy]})
@@ -65,6 +62,5 @@ def test_field_errors_use_wire_names_and_echo_no_input() -> None:
 
 
 def test_validation_errors_are_truncated_to_twenty() -> None:
-    """An answer stays small, however much is wrong."""
     problem = ServiceError(Reason.INVALID, fields=[{"type": "t", "loc": ["body", n], "msg": "m"} for n in range(500)])
     assert len(problem.fields) == 20

@@ -1,4 +1,4 @@
-"""Spent ids are refused until they expire, at a constant cost for each."""
+"""Spent ids are refused until they expire, at a constant cost per id."""
 
 import pytest
 

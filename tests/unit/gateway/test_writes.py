@@ -1,4 +1,4 @@
-"""Waiting: a write names its command and its place, a read waits for that place, and lateness says what to do."""
+"""Writes return their command id and position, reads can wait for a position, and timeouts say what to do."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ SLOT = slot_of("acme", "planner", "ada")
 
 
 def test_guarantee_5_a_write_returns_its_command_id_and_position_in_headers() -> None:
-    """The headers are on acceptances and on refusals, and the command is what was sent."""
     server = Server()
     accepted = server.sap("POST", "/v1/memories", json=MEMORY)
     server.world.answer = lambda _: Rejected(Reason.NOT_FOUND, "gone")
@@ -33,7 +32,7 @@ def test_guarantee_5_a_write_returns_its_command_id_and_position_in_headers() ->
 
 
 def test_command_ids_are_random_unless_the_caller_sends_a_key() -> None:
-    """With a key, the id hangs on tenant, principal and key; without, each is new. A secret is new each time."""
+    """With a key, the id depends on tenant, principal and key. The secret is always new."""
     server = Server()
     for headers in ({}, {}, {"idempotency-key": "k"}, {"idempotency-key": "k"}):
         server.sap("POST", "/v1/memories", json=MEMORY, headers=headers)
@@ -46,7 +45,7 @@ def test_command_ids_are_random_unless_the_caller_sends_a_key() -> None:
 
 
 def test_guarantee_10_a_blank_key_is_refused() -> None:
-    """It would make all writes one."""
+    """Otherwise all such writes would count as one."""
     assert Server().sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": " "}).status_code == 400
     assert Server().api("POST", "memory/new/", headers={"idempotency-key": ""}).status_code == 422
 
@@ -62,14 +61,12 @@ def test_guarantee_10_a_blank_key_is_refused() -> None:
     ],
 )
 def test_only_a_valid_traceparent_is_passed_on(trace: str, kept: bool) -> None:
-    """A W3C traceparent is passed on; anything else is not worth a header."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY, headers={"traceparent": trace})
     assert server.world.envelopes[0].trace == (trace if kept else "")
 
 
 def test_a_timeout_error_includes_the_command_id_and_how_to_retry() -> None:
-    """504 on `/v1`, 500 on `/api/v2`."""
     world = World(late=True)
     server = Server(world)
     sap = server.sap("POST", "/v1/memories", json=MEMORY)
@@ -83,7 +80,7 @@ def test_a_timeout_error_includes_the_command_id_and_how_to_retry() -> None:
 
 
 def test_guarantee_5_unavailable_views_give_an_error_that_says_to_retry() -> None:
-    """503 on `/v1`, 500 on `/api/v2`: never a short answer."""
+    """A partial result is never returned."""
     server = Server(no_auth=True)
     server.world.away = True
     sap = server.send("GET", f"/v1/memories({id_in(1)})")
@@ -97,7 +94,6 @@ def test_guarantee_5_unavailable_views_give_an_error_that_says_to_retry() -> Non
 
 
 def test_guarantee_5_a_read_waits_until_the_views_reach_its_position() -> None:
-    """The position is asked for until it is reached, then the read is answered."""
     server = Server(World(reached_after=3))
     headers = {"mnemolog-position": "17/0:42"}
     assert server.sap("GET", "/v1/memories", headers=headers).status_code == 200
@@ -105,7 +101,6 @@ def test_guarantee_5_a_read_waits_until_the_views_reach_its_position() -> None:
 
 
 def test_guarantee_5_a_read_may_wait_for_several_writes() -> None:
-    """Positions of several slots are all waited for, also by a search."""
     server = Server()
     headers = {"mnemolog-position": "17/0:42, 3/1:7"}
     body = {"agentID": "a", "invokerID": "i", "query": "dark mode"}
@@ -114,7 +109,6 @@ def test_guarantee_5_a_read_may_wait_for_several_writes() -> None:
 
 
 def test_guarantee_5_a_position_not_reached_in_time_is_a_server_error() -> None:
-    """503 on `/v1`, 500 on `/api/v2`, within the wait."""
     server = Server(World(reached_after=10**9))
     headers = {"mnemolog-position": "17/0:42"}
     assert server.sap("GET", "/v1/memories", headers=headers).status_code == 503
@@ -125,7 +119,7 @@ def test_guarantee_5_a_position_not_reached_in_time_is_a_server_error() -> None:
     "text", ["x", "1", "1/2", "1/2:3:4", "-1/0:0", "4096/0:1", "1/0:" + "9" * 30, "1/0:1,", "1/0:1," * 20]
 )
 def test_guarantee_10_a_malformed_position_is_rejected(text: str) -> None:
-    """A token that cannot be read is not taken for one that is reached."""
+    """It must not be treated as already reached."""
     server = Server()
     headers = {"mnemolog-position": text}
     assert server.sap("GET", "/v1/memories", headers=headers).status_code == 400
@@ -134,20 +128,19 @@ def test_guarantee_10_a_malformed_position_is_rejected(text: str) -> None:
 
 
 def test_a_write_does_not_wait_for_a_position() -> None:
-    """Only reads depend on what views show."""
     server = Server()
     assert server.sap("POST", "/v1/memories", json=MEMORY, headers={"mnemolog-position": "1/0:1"}).status_code == 201
     assert server.world.looks == []
 
 
 def test_an_accepted_write_that_cannot_be_read_back_is_not_reported_as_rejected() -> None:
-    """The views going away between acceptance and answer: 504 or 500, and the text says not to repeat it."""
+    """If the views fail after the write is accepted, the error says not to repeat it."""
     server = Server(no_auth=True)
     decide = server.world.answer_as_usual
 
     def accept_and_go(envelope: Envelope) -> Accepted | Rejected:
         server.world.away = True
-        return replace(decide(envelope), repeated=True)  # Only a repeat is answered from the views.
+        return replace(decide(envelope), repeated=True)  # Only a retry is answered from the views.
 
     for method, path, status in (("POST", "/v1/memories", 504), ("POST", "/api/v2/memory/new/", 500)):
         server.world.away = False
@@ -160,7 +153,6 @@ def test_an_accepted_write_that_cannot_be_read_back_is_not_reported_as_rejected(
 
 
 def test_the_error_for_a_reused_key_includes_the_earlier_command_id() -> None:
-    """The refusal says which command had the key before."""
     server = Server(World(answer=lambda _: Rejected(Reason.KEY_REUSED, "another body")))
     response = server.sap("POST", "/v1/memories", json=MEMORY, headers={"idempotency-key": "k"})
     assert response.status_code == 422

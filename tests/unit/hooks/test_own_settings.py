@@ -1,4 +1,4 @@
-"""What a hook leaves of its settings for the next one gives the same settings, and has no key."""
+"""The settings that a hook saves give the next hook the same configuration, and contain no API key."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The shortcut to a user's folders leads where platformdirs does, which earlier releases have asked."""
+"""The shortcut to a user's folders agrees with platformdirs, which earlier releases used."""
 
 import pytest
 from platformdirs import user_config_path, user_state_path

@@ -32,7 +32,6 @@ def tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologMe
 
 
 def test_a_file_is_a_memory_with_a_history(tool: MnemologMemoryTool, tmp_path: Path) -> None:
-    """Others find what it says; a change replaces it, and its path is its key."""
     tool.call({"command": "str_replace", "path": TEA, "old_str": "Oolong", "new_str": "Sencha"})
     tool.call({"command": "insert", "path": TEA, "insert_line": 1, "insert_text": "Hot."})
     with Memory(tmp_path / "data") as memory:
@@ -46,7 +45,6 @@ def test_a_file_is_a_memory_with_a_history(tool: MnemologMemoryTool, tmp_path: P
 
 
 def test_directories_are_listed_renamed_and_deleted(tool: MnemologMemoryTool) -> None:
-    """Two levels deep; an empty file is one, too."""
     tool.call({"command": "create", "path": "/memories/a/b/c.md", "file_text": ""})
     shown = str(tool.call({"command": "view", "path": "/memories"}))
     assert shown.splitlines()[1:] == [

@@ -1,4 +1,4 @@
-"""LangChain's agents with the middleware, judged by the requests that a scripted model receives."""
+"""LangChain agents with the middleware, checked through the requests that a scripted model receives."""
 
 import asyncio
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The middleware beside other middleware, in any order: what the model gets, and what is stored of it."""
+"""The middleware combined with other middleware, in any order: what the model receives, and what is stored."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""The middleware keeps a conversation in step with a thread that forks, is resent, or is older than refs."""
+"""The middleware keeps a conversation in sync with a thread that forks, is resent, or predates refs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""LangGraph's store in a folder: namespaces, filters, search, and what a batch promises."""
+"""LangGraph's store on a folder: namespaces, filters, search and batches."""
 
 from __future__ import annotations
 
@@ -35,7 +35,6 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologS
 
 
 def test_a_value_is_replaced_and_deleted_by_its_key(store: MnemologStore) -> None:
-    """The time of creation stays; the same key elsewhere is another entry."""
     store.put(ANN, "diet", {"text": "eats everything", "n": [1, {"a": None}]})
     store.put(BOB, "diet", {"text": "vegan"})
     first = store.get(ANN, "diet")
@@ -52,7 +51,6 @@ def test_a_value_is_replaced_and_deleted_by_its_key(store: MnemologStore) -> Non
 
 
 def test_a_search_covers_all_namespaces_below_a_prefix(store: MnemologStore) -> None:
-    """By filter, by words, in pages; what is not indexed is found by no query."""
     store.put(ANN, "a", {"text": "likes tea", "score": 1})
     store.put(BOB, "b", {"text": "likes tea as well", "score": 5})
     store.put(("other",), "c", {"text": "likes tea", "score": 9})
@@ -70,13 +68,13 @@ def test_a_search_covers_all_namespaces_below_a_prefix(store: MnemologStore) -> 
 
 
 def test_a_long_message_finds_memories(store: MnemologStore) -> None:
-    """Graphs search for the last message of a chat."""
+    """Graphs use a chat's last message as their query."""
     store.put(ANN, "a", {"text": "likes tea"})
     assert [item.key for item in store.search(ANN, query="tea " * 2_000)] == ["a"]
 
 
 def test_a_filter_compares_lists_and_objects_as_a_whole(store: MnemologStore) -> None:
-    """An empty query is none, a namespace may be a list, and nothing is equal to NaN."""
+    """Also checks that an empty query is ignored, that a namespace may be a list, and that nothing equals NaN."""
     store.put(ANN, "a", {"tags": ["draft"], "by": {"name": "Ann", "team": 1}})
     store.put(ANN, "b", {"tags": ["draft", "old"], "by": {"name": "Bob", "team": 1}})
     store.put(ANN, "c", {"tags": []})
@@ -89,7 +87,6 @@ def test_a_filter_compares_lists_and_objects_as_a_whole(store: MnemologStore) ->
 
 
 def test_a_prefix_matches_only_whole_namespace_labels(store: MnemologStore) -> None:
-    """A prefix ends with a label; the namespace of that very name belongs to it."""
     for namespace in (("a",), ("a", "b"), ("a", "b", "c"), ("a", "bc"), ("a-b",), ("a", "b-c"), ("b",)):
         store.put(namespace, "k", {"n": 1})
     assert [item.namespace for item in store.search(("a", "b"))] == [("a", "b"), ("a", "b", "c")]
@@ -100,7 +97,6 @@ def test_a_prefix_matches_only_whole_namespace_labels(store: MnemologStore) -> N
 
 
 def test_a_batch_reads_before_it_writes_and_its_last_write_wins(store: MnemologStore) -> None:
-    """Of two writes of a key the last one counts."""
     store.put(ANN, "k", {"n": 1})
     operations = [PutOp(ANN, "k", {"n": 2}), GetOp(ANN, "k"), PutOp(ANN, "k", {"n": 3})]
     found = store.batch(operations)
@@ -109,7 +105,7 @@ def test_a_batch_reads_before_it_writes_and_its_last_write_wins(store: MnemologS
 
 
 def test_forgetting_a_user_erases_the_namespace(store: MnemologStore, tmp_path: Path) -> None:
-    """A namespace is a user of the memory beneath."""
+    """Each namespace is a user in the underlying memory."""
     store.put(ANN, "k", {"n": 1})
     with Memory(tmp_path / "data") as memory:
         memory.forget(user="memories.ann")
@@ -119,7 +115,7 @@ def test_forgetting_a_user_erases_the_namespace(store: MnemologStore, tmp_path: 
 def test_memories_of_another_agent_can_be_used_through_the_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is found, read and deleted like the store's own, under its key or its id."""
+    """They are found, read and deleted like the store's own items, by key or by id."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path) as memory:
         tea = memory.add("Ann likes tea.", user="ann")
@@ -196,7 +192,7 @@ def test_random_operations_agree_with_langgraphs_own_store(store, tmp_path, user
             wanted = rng.choice([None, {"x": field}, {"x": {"$ne": field}}, {"x": {"$eq": field}}, {"n": {"$gte": 1}}])
             search = {"filter": wanted, "limit": 50, "query": "n" if step % 5 == 0 else None}
             assert as_rows(ours.search(prefix, **search)) == as_rows(theirs.search(prefix, **search)), search
-            if step % 5 == 0:  # their own list keeps emptied namespaces
+            if step % 5 == 0:  # LangGraph's own list keeps empty namespaces
                 held = {item.namespace[:2] for item in theirs.search(prefix, limit=50)}
                 assert ours.list_namespaces(prefix=prefix, max_depth=2) == sorted(held)
 

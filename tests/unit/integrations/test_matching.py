@@ -1,4 +1,4 @@
-"""Finding the person's messages among those that a guard has made of them."""
+"""Finding the user's messages among those that a guard has rewritten."""
 
 import pytest
 

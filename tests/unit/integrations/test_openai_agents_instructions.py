@@ -1,4 +1,4 @@
-"""Only a system item that a program has stored instructs the model of a run."""
+"""Only system items stored by a program are sent to the model as instructions."""
 
 from datetime import UTC, datetime
 
@@ -26,6 +26,6 @@ STORED = to_message(ITEM)
 )
 @pytest.mark.parametrize("for_model", [True, False])
 def test_a_system_item_written_by_a_person_is_sent_as_a_user_message(changes, role, for_model):
-    """Also without `for_model`, since a session that wraps this one may not say that the Runner is reading."""
+    """This also holds without `for_model`, because a wrapping session may not say that the Runner is reading."""
     message = Message(id="1", created=datetime.now(UTC), number=0, **STORED | changes)
     assert [stored.item for stored in list_items([message], for_model=for_model)] == [ITEM | {"role": role}]

@@ -1,4 +1,4 @@
-"""In LangChain and the OpenAI Agents SDK, what a look-up finds reaches the model and `given`, and no saved state."""
+"""In LangChain and the OpenAI Agents SDK, lookup results reach the model and `given`, but no saved state."""
 
 import asyncio
 import json

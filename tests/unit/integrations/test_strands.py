@@ -1,4 +1,4 @@
-"""The store for Strands in a folder: what its manager and its agents do with it."""
+"""The Strands store on a folder, as used by its manager and agents."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MnemologM
 
 
 def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Path) -> None:
-    """What is extracted twice is kept once; other agents and people see it, others' it does not see."""
+    """A text extracted twice is stored once.
+
+    Other agents can see it, but the store cannot see other users' memories.
+    """
     manager = MemoryManager(stores=[store], add_tool_config=True)
     for _ in range(2):
         asyncio.run(manager.add("Ann likes tea.", {"metadata": {"sure": True}}))
@@ -49,7 +52,7 @@ def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Pat
 def test_shared_memories_are_labelled_and_the_agents_tool_cannot_delete_them(
     store: MnemologMemoryStore, tmp_path: Path
 ) -> None:
-    """A pin comes first, and a match alternates with the person's own."""
+    """Pinned memories come first. Shared matches alternate with the user's own."""
     with Memory(tmp_path / "data", settings={"shared": True}) as memory:
         memory.add_many([{"text": "Ann likes tea."}, {"text": "Ann has a cat."}], user="ann")
         rules = memory.add_many([{"text": "Be brief.", "pinned": True}, {"text": "The tea is free."}], user=SHARED)
@@ -64,13 +67,12 @@ def test_shared_memories_are_labelled_and_the_agents_tool_cannot_delete_them(
 
 
 def test_a_long_message_finds_memories(store: MnemologMemoryStore) -> None:
-    """The manager searches for all that the user has said."""
+    """The manager uses the user's entire message as its query."""
     asyncio.run(store.add("Ann likes tea."))
     assert [found.content for found in asyncio.run(store.search("tea " * 2_000))] == ["Ann likes tea."]
 
 
 def test_an_agent_deletes_by_the_id_that_it_has_found(store: MnemologMemoryStore, tmp_path: Path) -> None:
-    """Only what is Ann's."""
     [delete] = [tool for tool in MemoryManager(stores=[store]).tools if tool.tool_name == "delete_from_memory"]
     entry = asyncio.run(store.add("Ann likes tea."))
     with Memory(tmp_path / "data") as memory:
@@ -85,7 +87,7 @@ def test_an_agent_deletes_by_the_id_that_it_has_found(store: MnemologMemoryStore
 
 
 def test_invalid_arguments_are_rejected(store: MnemologMemoryStore, tmp_path: Path) -> None:
-    """As by the framework's own stores; a search for nothing finds nothing."""
+    """The framework's own stores do the same. An empty query finds nothing."""
     asyncio.run(store.add("Ann likes tea."))
     assert asyncio.run(store.search(" ")) == []
     with pytest.raises(ValueError, match="at least 1"):

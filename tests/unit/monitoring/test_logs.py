@@ -1,4 +1,4 @@
-"""The log: one JSON object a line where that is wanted, ids in it, and never what a caller wrote."""
+"""Logs can be JSON lines, include ids, and never contain a caller's text."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ SECRET = "a caller's own words"
 
 
 def logged(formatter: logging.Formatter, error: BaseException | None = None, **extra: Any) -> str:
-    """Return what a formatter makes of a line, with an error that was raised if one is given."""
+    """Return a formatted log line, with a raised error if one is given."""
     raised = None
     try:
         if error is not None:
-            raise error  # noqa: TRY301 -- to be logged with its place
-    except BaseException:  # noqa: BLE001 -- to be logged, whatever it is
+            raise error  # noqa: TRY301 -- so that it has a traceback
+    except BaseException:  # noqa: BLE001 -- any error is logged
         raised = sys.exc_info()
     record = logging.LogRecord("mnemolog.x", logging.WARNING, __file__, 1, "partition %d waits", (3,), raised)
     record.__dict__.update(extra)
@@ -48,7 +48,7 @@ with opening("kafka:9092"):
 
 @pytest.mark.parametrize(("level", "lines"), [("info", 0), ("debug", 1)])
 def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, lines: int) -> None:
-    """It logs ten a second while Kafka is away; the error that ends them has the reason all the same."""
+    """The client logs ten retries a second while Kafka is down. The final error still includes the reason."""
     done = subprocess.run([sys.executable, "-c", _KAFKA_IS_AWAY, level], capture_output=True, text=True, check=False)
     assert done.stderr.count("WARNING kafka.net.manager") == lines
     assert "Unavailable: cannot connect to Kafka at kafka:9092: the reason" in done.stderr
@@ -58,7 +58,7 @@ def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, li
 def test_a_terminal_does_not_log_again_what_was_printed(
     terminal: bool, lines: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The server's start is printed for people; a log that is collected has all of it."""
+    """Startup messages are printed on a terminal, but a collected log must include them."""
     monkeypatch.setattr(sys.stderr, "isatty", lambda: terminal)
     monkeypatch.setattr(logging.getLogger(), "handlers", [])
     configure("info", "text")
@@ -71,7 +71,7 @@ def test_a_terminal_does_not_log_again_what_was_printed(
 def test_a_warning_that_repeats_does_not_fill_the_disk(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """While Kafka is away, its client logs the same error hundreds of times a second. Requests are all in the log."""
+    """While Kafka is down, its client logs the same error hundreds of times a second. Requests are always logged."""
     now = 100.0
     monkeypatch.setattr(logs.time, "monotonic", lambda: now)
     monkeypatch.setattr(logging.getLogger(), "handlers", [])
@@ -103,7 +103,6 @@ def test_waiting_for_a_group_coordinator_is_not_logged_as_an_error(capsys, monke
 
 
 def test_a_log_line_is_one_json_object_with_its_ids() -> None:
-    """Time, level, logger, message, the trace of the request that it was logged in, and what ids it was given."""
     with bind_trace_id(trace="0af7651916cd43dd8448eb211c80319c"):
         line = json.loads(logged(JsonFormatter(), ids={"command": "c-1", "ms": 1.5}))
     assert line.pop("time").endswith("+00:00")
@@ -125,7 +124,6 @@ def test_a_log_line_is_one_json_object_with_its_ids() -> None:
     ids=lambda error: type(error).__name__,
 )
 def test_an_exceptions_message_is_left_out_of_the_log(formatter: logging.Formatter, error: Exception) -> None:
-    """Its kind and its places are there, in either format; a line of JSON stays one line."""
     text = logged(formatter, error)
     assert SECRET not in text
     assert type(error).__name__ in text
@@ -136,6 +134,6 @@ def test_an_exceptions_message_is_left_out_of_the_log(formatter: logging.Formatt
 
 @pytest.mark.parametrize("formatter", [JsonFormatter(), Text("%(message)s")], ids=["json", "text"])
 def test_our_own_and_system_errors_are_logged_with_their_message(formatter: logging.Formatter) -> None:
-    """Their texts repeat nothing that a caller wrote."""
+    """Their messages never contain a caller's text."""
     assert "Redis is away" in logged(formatter, Unavailable("Redis is away"))
     assert "No space left" in logged(formatter, OSError(28, "No space left"))

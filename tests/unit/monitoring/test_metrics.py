@@ -1,4 +1,4 @@
-"""The figures of a process: what is counted, that labels are of known sets, and how partitions stand."""
+"""A process's metrics: what is counted, that labels come from fixed sets, and the state of partitions."""
 
 from __future__ import annotations
 
@@ -51,12 +51,11 @@ def batch() -> tuple[list[CommandRecord], Transaction]:
 
 
 def shown(metrics: Metrics, roles: Sequence[LocalRole] = ()) -> str:
-    """Return the page."""
+    """Return the metrics page."""
     return asyncio.run(page(metrics, roles)).decode()
 
 
 def test_commands_are_counted_by_kind_and_outcome() -> None:
-    """Accepted, repeated, rejected with a reason, dead letters; a type that does not exist is `unknown`."""
     metrics = Metrics()
     metrics.record_commit(*batch(), 0.002)
     lines = shown(metrics).splitlines()
@@ -86,12 +85,10 @@ def test_a_version_conflict_from_the_inbox_is_a_dead_letter_that_raises_no_alert
 
 @given(st.text())
 def test_an_unknown_command_type_never_becomes_a_label(kind: str) -> None:
-    """Whatever stands in a command's type, a label is a type that exists, or `unknown`."""
     assert re.fullmatch(r"[a-z-]+\.[a-z-]+\.v[0-9]+|unknown", kind_of(CommandRecord("", {"ce_type": kind}, None)))
 
 
 def test_metrics_show_the_state_and_lag_of_each_partition() -> None:
-    """In its share, at work or not, how many records behind, how long behind; erasures that go on."""
 
     async def end(partition: int) -> int:
         if partition == 2:
@@ -117,7 +114,7 @@ def test_metrics_show_the_state_and_lag_of_each_partition() -> None:
 
 
 def test_lag_is_the_age_of_the_newest_processed_record(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At the end of the topic it is nothing, and grows while nobody works; behind it, the age of the newest taken."""
+    """At the end of the topic, the lag is zero, and grows while no worker runs."""
     assert PartitionHealth(0).behind is None
     condition = PartitionHealth(0)
     monkeypatch.setattr("time.time", lambda: 1_000.0)

@@ -1,4 +1,4 @@
-"""Traces are off unless the standard variables ask for them, and every span hangs on the traceparent in the record."""
+"""Tracing is off unless the standard variables enable it, and every span descends from the record's traceparent."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SECRET = "a caller's own words"
 
 
 def envelope(trace: str) -> Envelope:
-    """Return a command that somebody has traced, or nobody."""
+    """Return a command with or without a traceparent."""
     return Envelope(
         "id", "acme", "agent/x", slot_of("acme", "bot", "ann"), bytes(32), sample_commands.add_memory(), trace
     )
@@ -36,13 +36,13 @@ def envelope(trace: str) -> Envelope:
 
 @pytest.fixture
 def spans() -> InMemorySpanExporter:
-    """Return where spans go."""
+    """Return an in-memory span exporter."""
     return InMemorySpanExporter()
 
 
 @pytest.fixture
 def watch(spans: InMemorySpanExporter) -> Instrumentation:
-    """Return a watch that traces."""
+    """Return instrumentation with tracing enabled."""
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(spans))
     return Instrumentation(Otel(provider))
@@ -59,7 +59,6 @@ def watch(spans: InMemorySpanExporter) -> Instrumentation:
     ids=str,
 )
 def test_nothing_is_traced_unless_tracing_is_enabled(environment: dict[str, str]) -> None:
-    """Neither without variables nor against them."""
     assert isinstance(create_tracing("gateway", environment), NullTracing)
 
 
@@ -72,13 +71,11 @@ def test_nothing_is_traced_unless_tracing_is_enabled(environment: dict[str, str]
     ids=str,
 )
 def test_an_unsupported_exporter_is_rejected_by_name(environment: dict[str, str]) -> None:
-    """With the variable, at the start."""
     with pytest.raises(BadConfiguration, match="OTEL_TRACES_EXPORTER must be"):
         create_tracing("gateway", environment)
 
 
 def test_a_request_continues_the_callers_trace(watch: Instrumentation, spans: InMemorySpanExporter) -> None:
-    """Its span is a child of the caller's, named by the route; what it causes carries the span's own traceparent."""
     request = watch.start_request(CALLER, traced=True)
     request.record_response("POST", "/v1/memories", 201, "the-command")
     (span,) = spans.get_finished_spans()
@@ -98,7 +95,6 @@ def test_a_request_continues_the_callers_trace(watch: Instrumentation, spans: In
 def test_a_request_without_a_valid_traceparent_starts_a_trace(
     watch: Instrumentation, spans: InMemorySpanExporter, brought: str
 ) -> None:
-    """What is no traceparent counts as none."""
     watch.start_request(brought, traced=True).record_response("GET", "/v1/memories", 200, "")
     assert spans.get_finished_spans()[0].parent is None
 
@@ -106,7 +102,7 @@ def test_a_request_without_a_valid_traceparent_starts_a_trace(
 def test_a_command_is_traced_from_its_decision_to_its_projection(
     watch: Instrumentation, spans: InMemorySpanExporter
 ) -> None:
-    """Facts carry the command's traceparent, so that each worker's span is a child of who sent the command."""
+    """Facts carry the command's traceparent, so each worker's span is a child of the sender's."""
     sound = encode_command(envelope(CALLER))
     bare = encode_command(envelope(""))
     forged = CommandRecord(bare.key, {**bare.headers, "ce_id": "third", "traceparent": SECRET}, bare.value)

@@ -1,4 +1,4 @@
-"""A clock that leaps is not believed, one that is set right is, and a log that has gone ahead comes back."""
+"""Large clock jumps are ignored, small corrections are followed, and a log that ran ahead recovers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ YEAR = 365 * DAY
 def test_a_clock_jump_is_logged_and_not_followed(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Ahead or back; what is less than a day is set right, and time runs on meanwhile."""
+    """A change of less than a day counts as a correction."""
     shown, running = [NOON], [0]
     monkeypatch.setattr(clock.time, "time_ns", lambda: shown[0] * 1_000)
     monkeypatch.setattr(clock, "_read_uptime", lambda: running[0])
@@ -47,7 +47,6 @@ def test_a_clock_jump_is_logged_and_not_followed(
 
 
 def test_a_clock_far_from_the_logs_last_entry_is_reported() -> None:
-    """Far behind its last entry, or far ahead of it; an empty log says nothing."""
     assert "the log is ahead of the clock" in check_clock_against_log(NOON, NOON + YEAR)
     assert "if the clock is ahead" in check_clock_against_log(NOON + YEAR, NOON)
     assert (
@@ -61,7 +60,7 @@ def test_a_clock_far_from_the_logs_last_entry_is_reported() -> None:
 def test_timestamps_return_to_the_clock_after_a_jump_into_the_future(
     data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What comes next is dated by the clock; an hour back is made up for as before."""
+    """New entries use the clock again. A step back of only an hour still keeps timestamps increasing."""
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
 
@@ -85,7 +84,6 @@ def test_timestamps_return_to_the_clock_after_a_jump_into_the_future(
 def test_a_clock_in_1970_is_rejected_and_one_behind_the_log_is_reported(
     data: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """1970 is never right; a year back may be, and is reported."""
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
     folder = FolderFiles(data)

@@ -1,4 +1,4 @@
-"""The end of a process: whoever waits for it hears what it waits for."""
+"""A process that is slow to exit logs what it is waiting for."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_only_a_thread_that_is_slow_to_stop_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """A thread that ends at once is not worth a word."""
     tide = threading.Event()
     quick, slow = threading.Thread(), threading.Thread(target=tide.wait)
     quick.start()

@@ -1,4 +1,4 @@
-"""A data folder on a network file system: refused where it is new, named where it has been served before."""
+"""On a network file system, a new data folder is refused and an existing one gets a warning."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.unit
     [("nfs4", "nfs4"), ("cifs", "cifs"), ("fuse.rclone", "fuse.rclone"), ("ext4", ""), ("overlay", "")],
 )
 def test_a_folders_file_system_type_is_detected(tmp_path: Path, kind: str, found: str) -> None:
-    """By the device, as Linux lists its mounts; another device's kind is not taken for it."""
+    """The type is looked up by device in Linux's list of mounts."""
     device = tmp_path.stat().st_dev
     here = f"36 35 {os.major(device)}:{os.minor(device)} / /data rw,noatime master:1 - {kind} host:/export rw"
     mounts = tmp_path / "mountinfo"
@@ -33,7 +33,7 @@ def test_a_folders_file_system_type_is_detected(tmp_path: Path, kind: str, found
 def test_no_new_log_is_created_on_a_network_file_system(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """One that is there goes on, as it did before, and the log of the server says what may happen."""
+    """An existing log keeps working, with a warning."""
     with monkeypatch.context() as away:
         away.setattr(data_folder, "detect_network_type", lambda _: "nfs4")
         with pytest.raises(Unavailable, match=r"network file system \(nfs4\).*choose a folder on a local disk"):
@@ -48,7 +48,7 @@ def test_no_new_log_is_created_on_a_network_file_system(
 def test_a_folder_shared_by_a_virtual_machines_host_gets_a_warning_with_the_remedy(
     tmp_path: Path, kind: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Docker Desktop, Podman and WSL mount it so. The folder still works, as it did in earlier releases."""
+    """Docker Desktop, Podman and WSL mount folders this way. They still work, as in earlier releases."""
     device = tmp_path.stat().st_dev
     mounts = tmp_path / "mountinfo"
     mounts.write_text(f"36 35 {os.major(device)}:{os.minor(device)} / /data rw - {kind} host rw\n")

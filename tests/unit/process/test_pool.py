@@ -13,6 +13,6 @@ with pool.processes(2, print) as several:
 
 
 def test_no_process_outlives_a_killed_command():
-    """They have inherited the pipes, so reading ends only when the last of them has."""
+    """The workers inherit the pipes, so reading ends only when the last worker has exited."""
     ended = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, check=False, timeout=120)
     assert (ended.returncode, ended.stdout) == (9, b"7\n")

@@ -1,4 +1,4 @@
-"""What embeds tells nobody of it: no identifier is kept, so no event can be sent with one."""
+"""The embedding runtime sends no telemetry: it stores no identifier that events could be sent with."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ onnxruntime.get_available_providers()
 
 
 def test_onnx_runtime_leaves_no_identifier_of_this_machine(tmp_path: Path) -> None:
-    """Whatever loads a model has silenced it before it is imported: its folder in the user's cache is not made."""
+    """Telemetry is disabled before the runtime is imported, so its cache folder is never created."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("ORT_", "XDG_", "MNEMOLOG_"))}
     environment = kept | {
         "HOME": str(tmp_path),

@@ -1,4 +1,4 @@
-"""Work beside the embedded server: it is stopped with it, and where it fails, the server hears of it."""
+"""Background threads stop with the embedded server, and report their failures to it."""
 
 from __future__ import annotations
 
@@ -31,13 +31,11 @@ class Waiting:
     """Works until it is stopped, or fails at once."""
 
     def __init__(self, *, fails: bool = False) -> None:
-        """Say whether it fails."""
         self.fails = fails
         self.ended = False
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Wait, or fail."""
         if self.fails:
             message = "broken"
             raise RuntimeError(message)
@@ -45,12 +43,10 @@ class Waiting:
         self.ended = True
 
     async def stop(self) -> None:
-        """End."""
         self._stopping.set()
 
 
 def test_stop_ends_and_joins_the_thread() -> None:
-    """Its own end is no failure; a thread that was never started has nothing to be stopped."""
     hosted = Waiting()
     thread = HostedThread("waiting", hosted)
     thread.start()
@@ -61,7 +57,6 @@ def test_stop_ends_and_joins_the_thread() -> None:
 
 
 def test_a_failure_calls_on_failure_and_is_kept() -> None:
-    """Whoever hosts it hears of it at once and why, and can still stop it."""
     told = threading.Event()
     thread = HostedThread("waiting", Waiting(fails=True))
     thread.on_failure = told.set
@@ -72,7 +67,7 @@ def test_a_failure_calls_on_failure_and_is_kept() -> None:
 
 
 def test_a_server_exits_if_its_retention_thread_fails(tmp_path: Path) -> None:
-    """A defect there ends it with 1, for its supervisor to see: else nothing hidden would ever be erased again."""
+    """It exits with 1 so that its supervisor notices. Otherwise hidden data would never be erased."""
     command = [sys.executable, "-c", _SERVE_BROKEN, str(tmp_path / "data")]
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=90, env=environment)
@@ -81,7 +76,7 @@ def test_a_server_exits_if_its_retention_thread_fails(tmp_path: Path) -> None:
 
 
 def test_interpreter_shutdown_is_not_reported_as_a_failure() -> None:
-    """A program that ends without closing its folder prints no traceback, whatever a thread is about to do then."""
+    """A program that exits without closing its folder must not print a traceback."""
     program = """if True:
         import asyncio
         from mnemolog.process.threads import HostedThread

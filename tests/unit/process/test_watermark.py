@@ -1,4 +1,4 @@
-"""Progress: one thread advances, others wait on loops of their own; nobody polls, nobody is forgotten."""
+"""One thread advances a watermark, and others wait for it on their own loops without polling."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_waiting_for_a_reached_position_returns_at_once() -> None:
-    """Also by something further on; and progress never goes back."""
     progress = Watermark()
     assert progress.at == -1
     progress.advance(5)
@@ -24,7 +23,6 @@ def test_waiting_for_a_reached_position_returns_at_once() -> None:
 
 
 def test_a_wait_that_times_out_returns_false_and_removes_its_waiter() -> None:
-    """The waiter is gone from the list."""
     progress = Watermark()
     assert not asyncio.run(progress.wait_for(1, 0.01))
     assert progress._waiters == []
@@ -32,7 +30,6 @@ def test_a_wait_that_times_out_returns_false_and_removes_its_waiter() -> None:
 
 
 def test_waiters_are_woken_from_another_thread() -> None:
-    """Each when its own target is reached, all who wait for it, and nobody before."""
     progress = Watermark()
 
     async def told() -> None:
@@ -49,7 +46,6 @@ def test_waiters_are_woken_from_another_thread() -> None:
 
 
 def test_a_waiter_with_a_closed_loop_does_not_block_other_waiters() -> None:
-    """Its loop is closed when its turn comes: the next ones are woken all the same."""
     progress = Watermark()
     loop = asyncio.new_event_loop()
     task = loop.create_task(progress.wait_for(1, 60))
@@ -68,7 +64,6 @@ def test_a_waiter_with_a_closed_loop_does_not_block_other_waiters() -> None:
 
 
 def test_a_cancelled_waiter_is_removed() -> None:
-    """A client that hangs up leaves nothing."""
     progress = Watermark()
 
     async def told() -> None:

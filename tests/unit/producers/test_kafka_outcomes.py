@@ -81,7 +81,7 @@ class FakeConsumer:
 
 
 class Agent:
-    """Stands for a publisher and its sequencer."""
+    """Simulates a publisher and its sequencer."""
 
     def __init__(self, topic):
         self._topic = topic

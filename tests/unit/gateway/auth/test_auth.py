@@ -18,12 +18,12 @@ ODD = "p%2B ss:w+\xf6rd"
 
 
 def basic(client: str, secret: str, encoding: str = "utf-8") -> dict[str, str]:
-    """Return the header of HTTP Basic."""
+    """Return an HTTP Basic authorization header."""
     return {"authorization": "Basic " + base64.b64encode(f"{client}:{secret}".encode(encoding)).decode()}
 
 
 def claims(response: Any) -> dict[str, Any]:
-    """Return what is in a token."""
+    """Return the claims of the token in a response."""
     options: Any = {"verify_exp": False}
     found: dict[str, Any] = jwt.decode(response.json()["access_token"], KEY, ["HS256"], options)
     return found
@@ -50,7 +50,7 @@ def test_both_credential_styles_get_a_token() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
 def test_a_basic_auth_secret_is_accepted_raw_or_percent_encoded(encoding: str) -> None:
-    """A secret with a colon, a plus or a percent sign works as it stands, and percent-encoded as RFC 6749 has it."""
+    """RFC 6749 requires percent-encoding, but a raw secret with a colon, plus or percent sign also works."""
     server = Server(World(clients_by_id={"planner": [client_row(secret_sha256=sha256(ODD))]}))
     grant = {"grant_type": "client_credentials"}
     assert server.send("POST", "/oauth/token", data=grant, headers=basic("planner", ODD, encoding)).status_code == 200
@@ -83,7 +83,6 @@ def test_a_basic_auth_secret_is_accepted_raw_or_percent_encoded(encoding: str) -
 def test_a_refused_token_request_gets_an_oauth_error_with_a_description(
     request_: dict[str, Any], status: int, error: str
 ) -> None:
-    """Errors have OAuth2's shape with a text, never an empty body."""
     response = Server().send("POST", "/oauth/token", **request_)
     assert (response.status_code, response.json()["error"]) == (status, error)
     assert response.json()["error_description"]
@@ -91,7 +90,7 @@ def test_a_refused_token_request_gets_an_oauth_error_with_a_description(
 
 
 def test_the_secret_distinguishes_clients_with_the_same_id() -> None:
-    """Two tenants may choose the same client id; neither gets the other's tenant."""
+    """Two tenants may choose the same client id."""
     rows = [client_row(), client_row(tenant="globex", secret_sha256=sha256("other"))]
     server = Server(World(clients_by_id={"planner": rows}))
     assert claims(server.send("POST", "/oauth/token", data=FORM))["tenant"] == "acme"
@@ -99,7 +98,7 @@ def test_the_secret_distinguishes_clients_with_the_same_id() -> None:
 
 
 def test_the_host_name_selects_the_subscriber() -> None:
-    """The tenant of a subscriber is in its token, and every write is that tenant's."""
+    """The token carries the subscriber's tenant, which then owns every write."""
     row = client_row(identity_zone="provider", subscribers=["globex"])
     server = Server(World(clients_by_id={"planner": [row]}))
     response = server.send("POST", "/oauth/token", data=FORM, headers={"host": "globex.localhost:18080"})
@@ -113,7 +112,6 @@ def test_the_host_name_selects_the_subscriber() -> None:
 
 
 def test_unavailable_credentials_give_503_instead_of_a_refusal() -> None:
-    """While the credentials are away, a token request is told to come back."""
     response = Server(World(away=True)).send("POST", "/oauth/token", data=FORM)
     assert (response.status_code, response.json()["error"]) == (503, "temporarily_unavailable")
 
@@ -122,7 +120,6 @@ def test_unavailable_credentials_give_503_instead_of_a_refusal() -> None:
 
 
 def test_a_client_token_works_until_it_expires() -> None:
-    """A token works for its time and not longer, by the face's clock."""
     server = Server()
     headers = server.bearer()
     assert server.send("GET", "/v1/memories", headers=headers).status_code == 200
@@ -132,7 +129,6 @@ def test_a_client_token_works_until_it_expires() -> None:
 
 @pytest.mark.parametrize("rows", [[], [client_row(created=1)], [client_row(tenant="globex")]])
 def test_a_revoked_or_replaced_client_is_rejected_immediately(rows: list[Any]) -> None:
-    """Tokens die with their client, also where another client gets its id."""
     server = Server()
     headers = server.bearer()
     server.world.clients_by_id["planner"] = rows
@@ -142,7 +138,7 @@ def test_a_revoked_or_replaced_client_is_rejected_immediately(rows: list[Any]) -
 
 
 def test_a_token_has_its_clients_current_rights() -> None:
-    """Only an admin client changes the retention policy; others get 403, which no SDK repeats."""
+    """Only an admin client may change the retention policy. Others get 403, which no SDK retries."""
     server = Server(World(clients_by_id={"planner": [client_row(admin=False)]}))
     response = server.sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": 1})
     assert response.status_code == 403
@@ -151,7 +147,7 @@ def test_a_token_has_its_clients_current_rights() -> None:
 
 
 def forged() -> list[str]:
-    """Return headers that open nothing."""
+    """Return invalid authorization headers."""
     good = {"sub": "planner", "tenant": "acme", "zone": "acme", "made": client_row()["created"], "exp": 9_999_999_999}
     deep = base64.urlsafe_b64encode(b"[" * 4_000).decode().rstrip("=")
     return [
@@ -174,7 +170,7 @@ def forged() -> list[str]:
 
 @pytest.mark.parametrize("header", forged())
 def test_a_forged_token_is_401_on_v1(header: str) -> None:
-    """Forged, foreign and broken tokens get 401 with a body: an empty one would look like success."""
+    """The response needs a body, because an empty one would look like success."""
     response = Server().send("GET", "/v1/memories", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
     assert response.json()["error"]["code"] == "401"
@@ -182,14 +178,12 @@ def test_a_forged_token_is_401_on_v1(header: str) -> None:
 
 @pytest.mark.parametrize("header", forged())
 def test_a_forged_token_is_401_on_api_v2(header: str) -> None:
-    """The same on the other face, in its shape."""
     response = Server().send("GET", "/api/v2/version/", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
     assert isinstance(response.json()["detail"], str)
 
 
 def test_both_kinds_of_token_work_on_every_api() -> None:
-    """A client's and an API token, the latter under either scheme."""
     server = Server()
     users = [{"authorization": f"{scheme} {API_TOKEN}"} for scheme in ("Token", "Bearer", "token")]
     for headers in (server.bearer(), *users):
@@ -198,7 +192,7 @@ def test_both_kinds_of_token_work_on_every_api() -> None:
 
 
 def test_a_token_acts_as_the_user_that_it_names() -> None:
-    """The log knows a hash of the name only; a token with another name in it is another token, and none."""
+    """The log stores only a hash of the name. Changing the name in a token makes it invalid."""
     server, token = Server(), token_of("secret", "ada")
     row = token_row(user=None, user_sha256=hash_user("t1", "ada"))
     server.world.tokens = {sha256(token): row}
@@ -215,7 +209,6 @@ def test_a_token_acts_as_the_user_that_it_names() -> None:
 
 
 def test_a_credential_expires_exactly_at_its_time() -> None:
-    """A token, a client, and the tokens that the client has got; at its time and not before."""
     server = Server()
     server.world.tokens = {sha256(API_TOKEN): token_row(ends=NOW + 5)}
     server.world.clients_by_id = {"planner": [client_row(ends=NOW + 5)]}
@@ -227,7 +220,7 @@ def test_a_credential_expires_exactly_at_its_time() -> None:
 
 
 def test_another_tenants_or_users_space_is_not_found() -> None:
-    """A token's tenant and user decide what there is (guarantee 8)."""
+    """The token's tenant and user decide what is visible (guarantee 8)."""
     server = Server()
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
     for row in (token_row(user="bob"), token_row(tenant="globex")):
@@ -239,7 +232,7 @@ def test_another_tenants_or_users_space_is_not_found() -> None:
 
 
 def test_without_authentication_everyone_uses_the_local_tenant() -> None:
-    """The mode for development asks nobody, and a client with credentials works unchanged."""
+    """In this development mode, a client that sends credentials also works unchanged."""
     server = Server(no_auth=True, token_key=b"")
     memory = {"agentID": "a", "invokerID": "i", "content": "c"}
     assert server.send("POST", "/v1/memories", json=memory).status_code == 201
@@ -252,6 +245,5 @@ def test_without_authentication_everyone_uses_the_local_tenant() -> None:
 
 
 def test_a_short_signing_key_is_refused_at_startup() -> None:
-    """A face that would sign weakly does not start."""
     with pytest.raises(ValueError, match="32 bytes"):
         Server(token_key=b"short")

@@ -1,4 +1,4 @@
-"""The mode without authentication answers programs and the server's own page, and no page that a browser has open."""
+"""Without authentication, the server answers programs and its own page, but no other web pages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.unit
     "host", ["localhost:8080", "127.0.0.1:8080", "[::1]:8080", "mnemolog", "acme.localhost", "host.docker.internal"]
 )
 def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
-    """A program says no `Origin`; a browser does with each request that writes, and the server's own page may."""
+    """Programs send no `Origin`. Browsers send one with each write, so the server's own origin is allowed."""
     server = Server(no_auth=True)
     for headers in ({"host": host}, {"host": host, "origin": f"http://{host}"}):
         assert server.send("GET", "/v1/memories", headers=headers).status_code == 200
@@ -37,7 +37,7 @@ def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
     ],
 )
 def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, str]) -> None:
-    """Neither one of another origin nor one that has led its own name to this machine; a credential is enough."""
+    """This covers other origins and DNS rebinding. Servers with authentication rely on the credential instead."""
     server = Server(no_auth=True)
     erasure: Any = {"content": '{"kind": "tenant"}', "headers": {"content-type": "text/plain"} | headers}
     assert server.send("POST", "/v1/admin/erasures", **erasure).status_code == 403
@@ -49,7 +49,7 @@ def test_pages_from_other_sites_can_neither_read_nor_write(headers: dict[str, st
 
 
 def test_a_server_that_is_open_to_the_network_accepts_any_host_name() -> None:
-    """They have names of their own for it; the pages of yet others are refused as before."""
+    """Clients may use their own names for it. Pages from other origins are still refused."""
     server = Server(no_auth=True, no_auth_anywhere=True)
     host = {"host": "memory.example.com"}
     for headers, status in (

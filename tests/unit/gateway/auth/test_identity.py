@@ -1,4 +1,4 @@
-"""The rule of the host: which tenant a token request is for."""
+"""How the host name determines the tenant of a token request."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ pytestmark = pytest.mark.unit
 
 @given(st.text())
 def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
-    """A client of tenant T without an identity zone is T's, whatever the host."""
     assert resolve_token_tenant(client_row(), host) == "acme"
 
 
@@ -51,12 +50,11 @@ def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
     ],
 )
 def test_with_a_zone_the_first_label_of_the_host_selects_the_tenant(host: str, tenant: str | None) -> None:
-    """The zone, an IP and a single label are the provider; another label is a subscriber; the rest is refused."""
+    """The zone, an IP address or a single label means the provider. Another label means a subscriber."""
     assert resolve_token_tenant(client_row(identity_zone="provider"), host) == tenant
 
 
 def test_a_subscriber_list_restricts_the_accepted_labels() -> None:
-    """With a list of subscribers no other label opens anything."""
     client = client_row(identity_zone="provider", subscribers=["globex"])
     assert resolve_token_tenant(client, "globex.host") == "acme/globex"
     assert resolve_token_tenant(client, "provider.host") == "acme"
@@ -66,6 +64,5 @@ def test_a_subscriber_list_restricts_the_accepted_labels() -> None:
 
 @given(st.text())
 def test_no_host_name_selects_a_tenant_outside_the_provider(host: str) -> None:
-    """Whatever the host, the tenant is the client's own or lies below it."""
     tenant = resolve_token_tenant(client_row(identity_zone="provider"), host)
     assert tenant is None or tenant == "acme" or (tenant.startswith("acme/") and tenant.count("/") == 1)

@@ -1,4 +1,4 @@
-"""Guesses are seen: refused credentials stand in the log with their address, summed up."""
+"""Refused credentials are logged in summaries, with their addresses, so that guessing is noticed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FORM = {"grant_type": "client_credentials", "client_id": "planner", "client_secr
 
 
 def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server) -> list[str]:
-    """Send a wrong token and wrong client credentials from each address at once; return what the log says after."""
+    """Send a wrong token and wrong client credentials from each address, and return the resulting log lines."""
 
     async def story() -> None:
         for address in addresses:
@@ -25,7 +25,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
                 wrong = {"authorization": "Bearer a guess"}
                 assert (await http.get("/v1/memories", headers=wrong)).status_code == 401
                 assert (await http.post("/oauth/token", data=FORM)).status_code == 401
-                assert (await http.get("/v1/memories")).status_code == 401  # no credential is no guess
+                assert (await http.get("/v1/memories")).status_code == 401  # a missing credential is not a guess
         loop = asyncio.get_running_loop()
         for handle in loop._scheduled:  # type: ignore[attr-defined]
             if RefusalLog.__name__ in repr(handle):
@@ -36,7 +36,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
 
 
 def test_refused_credentials_are_logged_with_their_address(caplog: pytest.LogCaptureFixture) -> None:
-    """The first at once, the rest of a minute in one line; nothing that was sent stands in it."""
+    """The first is logged immediately, and the rest of that minute in one line. The credentials are not logged."""
     first, rest = asked(caplog, ["192.0.2.1", "192.0.2.2"], Server())
     assert first == "a credential from 192.0.2.1 was refused"
     assert rest == "3 more credentials were refused within 60 s: 2 from 192.0.2.2, 1 from 192.0.2.1"
@@ -44,14 +44,14 @@ def test_refused_credentials_are_logged_with_their_address(caplog: pytest.LogCap
 
 
 def test_a_flood_from_many_addresses_is_logged_in_one_line(caplog: pytest.LogCaptureFixture) -> None:
-    """The ten with the most are named."""
+    """Only the ten most frequent addresses are listed."""
     _, rest = asked(caplog, [f"192.0.2.{number}" for number in range(1, 31)], Server())
     assert rest.startswith("59 more credentials were refused")
     assert rest.endswith("and more from 20 other addresses")
 
 
 def test_reasons_are_summarized_too(caplog: pytest.LogCaptureFixture) -> None:
-    """Each once, and only a few, so that nobody can fill the log with them."""
+    """Only a few distinct reasons are listed, so that they cannot fill the log."""
 
     async def story() -> None:
         refusals = RefusalLog()

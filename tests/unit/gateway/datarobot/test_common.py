@@ -1,4 +1,4 @@
-"""`/api/v2`: what the DataRobot SDKs send is understood, and what they read is there."""
+"""`/api/v2` accepts what the DataRobot SDKs send, and returns what they expect."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ pytestmark = pytest.mark.unit
 
 
 def test_the_version_is_one_that_every_client_accepts() -> None:
-    """A client asks before anything else; 2.49 silences the warnings of both SDK versions."""
+    """Clients check the version first. 2.49 avoids warnings from both SDK versions."""
     assert Server().api("GET", "version/").json()["versionString"] == "2.49.0"
 
 
 def test_a_space_can_be_created_without_a_body() -> None:
-    """`POST memory/new/` without a body and without a content type is a space without texts."""
     response = Server().api("POST", "memory/new/")
     assert response.status_code == 201
     body = response.json()
@@ -42,7 +41,6 @@ def test_a_space_can_be_created_without_a_body() -> None:
 
 
 def test_a_space_is_created_updated_listed_and_deleted() -> None:
-    """Each change answers with the whole space; null clears, `""` stands, unknown fields change nothing."""
     server = Server()
     full = {"description": "d", "llmModelName": "m", "llmBaseUrl": "http://x/y", "customInstructions": "c"}
     created = server.api("POST", "memory/new/", json={**full, "deduplicationKey": "K1", "x": 1})
@@ -81,7 +79,6 @@ def test_a_space_is_created_updated_listed_and_deleted() -> None:
     ],
 )
 def test_a_space_field_beyond_its_limit_is_422(field: str, value: Any) -> None:
-    """Each limit is 422 with a list whose first entry names the field as the caller wrote it."""
     server = Server()
     response = server.api("POST", "memory/new/", json={field: value})
     assert response.status_code == 422
@@ -94,7 +91,6 @@ def test_a_space_field_beyond_its_limit_is_422(field: str, value: Any) -> None:
     "query", ["limit=0", "limit=101", "limit=x", "offset=-1", "limit=", "offset=1e3", "offset=%FF"]
 )
 def test_a_page_out_of_range_is_422(query: str) -> None:
-    """Limits go from 1 to 100, offsets from 0."""
     server = Server()
     assert server.api("GET", f"memory/?{query}").status_code == 422
     assert server.api("GET", f"{space_of(server)}sessions/?{query}").status_code == 422
@@ -104,7 +100,7 @@ def test_a_page_out_of_range_is_422(query: str) -> None:
 @pytest.mark.parametrize("name", ["MemorySpace", "Session"])
 @pytest.mark.parametrize("existing", [id_in(9), None])
 def test_a_conflict_on_a_taken_key_returns_the_existing_id(name: str, existing: str | None) -> None:
-    """The exact names that the SDK reads, and `Location` for the client that reads that."""
+    """The SDK reads exactly these field names, and another client reads `Location`."""
     server = Server()
     path, url = "memory/new/", f"/memory/{existing}/"
     body: dict[str, Any] = {"deduplicationKey": "K1"}
@@ -129,7 +125,6 @@ def test_a_conflict_on_a_taken_key_returns_the_existing_id(name: str, existing: 
 
 
 def test_a_session_is_created_updated_listed_and_deleted() -> None:
-    """User JSON comes back verbatim, each change answers with the whole session and the next version."""
     server = Server()
     path = space_of(server) + "sessions/"
     metadata = {"OrderID": None, "z": {"URLValue": [None, "ü"]}, "a": 1}
@@ -157,7 +152,7 @@ def test_a_session_is_created_updated_listed_and_deleted() -> None:
     ("header", "version"), [('"3"', 3), ("3", 3), ('W/"3"', 3), (" 3 ", 3), ("*", None), (None, None)]
 )
 def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int | None) -> None:
-    """One SDK quotes `If-Match`, the other does not, the third sends none: then the last writer wins."""
+    """One SDK quotes `If-Match`, another does not, and the third sends none, in which case the last writer wins."""
     server = Server(World(answer=lambda _: Rejected(Reason.VERSION_MISMATCH, "Session version mismatch: …")))
     headers = {} if header is None else {"if-match": header}
     response = server.api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/", json={"description": "d"}, headers=headers)
@@ -168,7 +163,6 @@ def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int
 
 @pytest.mark.parametrize("header", ["abc", '"3', "-1", "", "1.0", "9" * 30, '"1", "2"'])
 def test_a_malformed_if_match_is_422_rather_than_ignored(header: str) -> None:
-    """What cannot be a version is not read as its absence: that would overwrite somebody's change."""
     server = Server()
     path = session_of(server)
     sent = len(server.world.envelopes)
@@ -177,7 +171,6 @@ def test_a_malformed_if_match_is_422_rather_than_ignored(header: str) -> None:
 
 
 def test_a_patch_without_known_fields_changes_nothing() -> None:
-    """Unknown fields are ignored with 200, and the version does not move."""
     server = Server()
     path = session_of(server)
     sent = len(server.world.envelopes)
@@ -205,7 +198,6 @@ def test_a_patch_without_known_fields_changes_nothing() -> None:
     ],
 )
 def test_an_invalid_session_field_is_422_with_its_location(change: dict[str, Any], loc: list[Any]) -> None:
-    """Each mistake is 422 and found where it is."""
     server = Server()
     body = {"participants": ["ada"], "lifecycleStrategies": [], **change}
     response = server.api("POST", f"memory/{SPACE}/sessions/", json=body)
@@ -215,7 +207,6 @@ def test_an_invalid_session_field_is_422_with_its_location(change: dict[str, Any
 
 
 def test_strategies_cannot_be_emptied() -> None:
-    """A change to no strategies is 422; the field is left out to keep them."""
     server = Server()
     assert server.api("PATCH", session_of(server), json={"lifecycleStrategies": []}).status_code == 422
 
@@ -231,14 +222,12 @@ def test_strategies_cannot_be_emptied() -> None:
     ],
 )
 def test_session_filters_are_passed_to_the_query(query: str, wanted: SessionFilter) -> None:
-    """Repeated participants, a part of the description, an exact key."""
     server = Server()
     assert server.api("GET", f"{space_of(server)}sessions/?{query}").status_code == 200
     assert server.world.filters == [wanted]
 
 
 def test_a_short_description_filter_is_422() -> None:
-    """Less than three characters is refused; none at all is no filter."""
     server = Server()
     assert server.api("GET", f"{space_of(server)}sessions/?description=ab").status_code == 422
 
@@ -256,7 +245,6 @@ def test_a_short_description_filter_is_422() -> None:
     ],
 )
 def test_a_missing_or_malformed_id_is_404(method: str, path: str) -> None:
-    """Missing, malformed and ids of two slots are all the same: nothing."""
     response = Server().api(method, path, **({"json": {"description": "d"}} if method == "PATCH" else {}))
     assert response.status_code == 404
     assert isinstance(detail(response), str)

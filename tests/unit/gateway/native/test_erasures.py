@@ -1,4 +1,4 @@
-"""Forgetting over HTTP: who may, what is asked of the core, and what is refused before anything is stored."""
+"""Erasure over HTTP: who may request it, which commands it sends, and what is refused before anything is stored."""
 
 from __future__ import annotations
 
@@ -24,7 +24,6 @@ MEMORY = {"agentID": "a", "invokerID": "b", "content": "text"}
     [(PREVIEW, {"memoryDays": 1}), *((path, {"kind": "tenant"}) for path in (ERASURES, f"{ERASURES}/preview"))],
 )
 def test_tenant_wide_operations_need_their_own_right(path: str, body: dict[str, Any]) -> None:
-    """Without it a client gets 403, and nothing is sent; that of an admin does not erase the tenant."""
     world = World(clients_by_id={"planner": [client_row(admin=False)]})
     server = Server(world)
     assert server.sap("POST", path, json=body).status_code == 403
@@ -34,7 +33,7 @@ def test_tenant_wide_operations_need_their_own_right(path: str, body: dict[str, 
 
 
 def test_guarantee_8_a_user_token_erases_only_that_users_data() -> None:
-    """What is somebody else's does not exist for it, by whatever id; an owner is named, and refused."""
+    """Other users' data is not found by id, and naming another owner is refused."""
     server = Server()
     ours, theirs = ({"agentID": "a", "invokerID": user, "content": "c"} for user in ("ada", "bob"))
     memories = [server.sap("POST", "/v1/memories", json=memory).json()["id"] for memory in (theirs, ours)]
@@ -56,7 +55,6 @@ def test_guarantee_8_a_user_token_erases_only_that_users_data() -> None:
 
 
 def test_a_preview_uses_the_requested_policy() -> None:
-    """What is not given is as it is set, null is off, and nothing is changed."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)
     server.sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": 3})
@@ -71,7 +69,6 @@ def test_a_preview_uses_the_requested_policy() -> None:
 
 
 def test_an_entity_is_erased_by_its_id_and_an_owner_by_agent_and_user() -> None:
-    """The answer comes when it is hidden; what is not there is 404."""
     server = Server()
     memory = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
     said = server.sap("POST", ERASURES, json={"kind": "memory", "id": memory})
@@ -99,14 +96,12 @@ def test_an_entity_is_erased_by_its_id_and_an_owner_by_agent_and_user() -> None:
     ],
 )
 def test_guarantee_10_an_ambiguous_erasure_request_is_400(body: dict[str, Any]) -> None:
-    """With 400, and nothing is sent."""
     server = Server()
     assert server.sap("POST", ERASURES, json=body).status_code == 400
     assert not server.world.envelopes
 
 
 def test_a_preview_of_an_erasure_counts_and_takes_nothing() -> None:
-    """What is not there counts nothing; what is not clearly named is refused as by the erasure itself."""
     server = Server()
     memory = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
@@ -128,7 +123,6 @@ def test_a_preview_of_an_erasure_counts_and_takes_nothing() -> None:
 
 
 def test_an_agent_lists_due_extractions_and_completes_them() -> None:
-    """In a space of its user; a foreign space does not exist."""
     server = Server()
     space = server.api("POST", "memory/new/").json()["memorySpaceId"]
     body = {"participants": ["p"], "lifecycleStrategies": []}

@@ -1,4 +1,4 @@
-"""The next grant of a key, over HTTP: for whoever has it, as long as it has not been revoked."""
+"""A key's holder can renew its grant over HTTP until the key is revoked."""
 
 from __future__ import annotations
 
@@ -27,13 +27,12 @@ def grants(tenant: str, actor: str, identifier: str, key: str) -> tuple[str, str
 
 
 def asked(key: SigningKey = AGENT, tenant: str = "acme", at: int = NOW, identifier: str = "k-1") -> dict[str, str]:
-    """Return what a key's holder asks with."""
+    """Return the body of a renewal request."""
     time = to_text(at)
     return {"tenant": tenant, "time": time, "signature": key.sign(renewal_message(tenant, identifier, time))}
 
 
 def test_the_holder_of_a_key_gets_its_next_grant() -> None:
-    """It is for the tenant and actor that the key was made for; another tenant's key of this id is another one."""
     world = World(keys_by_id={"k-1": [row("other", SigningKey(b"o" * 32)), row()]})
     answer = Server(world, grants=grants).send("POST", "/keys/k-1/grant", json=asked())
     assert answer.status_code == 200
@@ -59,13 +58,12 @@ def test_the_holder_of_a_key_gets_its_next_grant() -> None:
     ],
 )
 def test_guarantee_8_an_invalid_renewal_request_is_401(body: dict[str, str]) -> None:
-    """Another key, tenant, id, time, or no signature at all: 401, and not which of them it was."""
+    """The response does not say whether the key, tenant, id, time or signature was wrong."""
     world = World(keys_by_id={"k-1": [row()]})
     assert Server(world, grants=grants).send("POST", "/keys/k-1/grant", json=body).status_code == 401
 
 
 def test_a_key_that_was_revoked_gets_no_grant() -> None:
-    """It is in no view any more, and answered as one that never was."""
     server = Server(World(), grants=grants)
     revoked = server.send("POST", "/keys/k-1/grant", json=asked())
     never = server.send("POST", "/keys/k-9/grant", json=asked(identifier="k-9"))
@@ -74,7 +72,6 @@ def test_a_key_that_was_revoked_gets_no_grant() -> None:
 
 @pytest.mark.parametrize("body", [{}, {"tenant": 1}, {**asked(), "signature": None}])
 def test_guarantee_10_a_malformed_request_is_refused(body: dict[str, Any]) -> None:
-    """With a sentence that names the field."""
     server = Server(World(keys_by_id={"k-1": [row()]}), grants=grants)
     answer = server.send("POST", "/keys/k-1/grant", json=body)
     assert answer.status_code == 400
@@ -82,14 +79,13 @@ def test_guarantee_10_a_malformed_request_is_refused(body: dict[str, Any]) -> No
 
 
 def test_a_long_request_is_refused_unread() -> None:
-    """Nobody is known before the signature has been checked, so nobody may have much looked at."""
+    """The caller is unknown until the signature is checked, so the work for a request must be small."""
     server = Server(World(keys_by_id={"k-1": [row()]}), grants=grants)
     answer = server.send("POST", "/keys/k-1/grant", json={**asked(), "more": "x" * (64 << 10)})
     assert (answer.status_code, "longer than" in answer.text) == (400, True)
 
 
 def test_a_server_without_an_authority_key_names_the_missing_setting() -> None:
-    """404, with the setting that is missing."""
     answer = Server(World(keys_by_id={"k-1": [row()]})).send("POST", "/keys/k-1/grant", json=asked())
     assert answer.status_code == 404
     assert "MNEMOLOG_AUTHORITY_KEY" in answer.json()["error"]["message"]

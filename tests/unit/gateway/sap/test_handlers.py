@@ -1,4 +1,4 @@
-"""`/v1`: what the SAP SDK sends is understood, and what it reads is there."""
+"""`/v1` accepts what the SAP SDK sends, and returns what it expects."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ VERBATIM: dict[str, Any] = {"URLValue": 1, "order_id": None, "b": [1.5, {"Z": "Ã
 
 
 def test_a_memory_is_created_read_updated_searched_and_deleted() -> None:
-    """Create, read, change, list, search, delete: each answers with what the SDK parses."""
     server = Server()
     created = server.sap("POST", "/v1/memories", json={**MEMORY, "metadata": VERBATIM, "unknown": 1})
     assert created.status_code == 201
@@ -46,12 +45,11 @@ def test_a_memory_is_created_read_updated_searched_and_deleted() -> None:
 
 
 def test_timestamps_are_iso_8601_with_microseconds() -> None:
-    """Timestamps are ISO-8601 in UTC, which both SDKs carry without loss."""
     assert Server().sap("POST", "/v1/memories", json=MEMORY).json()["createTimestamp"] == AT
 
 
 def test_absent_metadata_is_an_empty_object() -> None:
-    """Where nothing or null was given, the answer holds `{}`, as the guide prints it."""
+    """The SDK's guide shows `{}`."""
     server = Server()
     for body in (MEMORY, {**MEMORY, "metadata": None}):
         assert server.sap("POST", "/v1/memories", json=body).json()["metadata"] == {}
@@ -59,7 +57,6 @@ def test_absent_metadata_is_an_empty_object() -> None:
 
 
 def test_a_message_is_created_read_listed_and_deleted() -> None:
-    """Messages are created, read, listed and deleted, and cannot be changed: 405 names what can be done."""
     server = Server()
     created = server.sap("POST", "/v1/messages", json=MESSAGE)
     message = created.json()
@@ -80,7 +77,7 @@ def test_a_message_is_created_read_listed_and_deleted() -> None:
 @pytest.mark.parametrize("identifier", ["non-existent-id", "a%2Fb", "'x'", "%00", "%FF", "1" * 500])
 @pytest.mark.parametrize("method", ["GET", "PATCH", "DELETE"])
 def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
-    """Not 400: the SDK turns 404 into its NotFound error; and nothing is published."""
+    """The SDK turns 404, but not 400, into its NotFound error."""
     server = Server()
     response = server.sap(method, f"/v1/memories({identifier})", json={"content": "x"})
     assert (response.status_code, response.json()["error"]["code"]) == (404, "404")
@@ -88,7 +85,6 @@ def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
 
 
 def test_patching_a_missing_memory_is_404() -> None:
-    """A well-formed id that names nothing is 404 on PATCH."""
     server = Server()
     assert server.sap("PATCH", f"/v1/memories({id_in(7)})", json={"content": "x"}).status_code == 404
 
@@ -111,7 +107,6 @@ def test_patching_a_missing_memory_is_404() -> None:
     ],
 )
 def test_an_invalid_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) -> None:
-    """Missing, empty and wrongly typed fields are named in wire names."""
     server = Server()
     response = server.sap("POST", "/v1/memories", json=body)
     assert response.status_code == 400
@@ -121,13 +116,12 @@ def test_an_invalid_memory_is_400_and_nothing_is_stored(body: dict[str, Any]) ->
 
 @pytest.mark.parametrize("change", [{"role": "user"}, {"role": None}, {"role": "BOT"}, {"messageGroup": ""}])
 def test_an_invalid_message_is_400(change: dict[str, Any]) -> None:
-    """The SDK does not check roles, so the face does."""
+    """The SDK does not check roles, so the server must."""
     assert Server().sap("POST", "/v1/messages", json={**MESSAGE, **change}).status_code == 400
 
 
 @pytest.mark.parametrize("body", [{}, {"content": ""}, {"content": None}, {"id": "x"}, {"agentID": "x"}])
 def test_an_invalid_update_is_400(body: dict[str, Any]) -> None:
-    """A change must change something, and ids and owners never change."""
     server = Server()
     identifier = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
     assert server.sap("PATCH", f"/v1/memories({identifier})", json=body).status_code == 400
@@ -137,7 +131,6 @@ def test_an_invalid_update_is_400(body: dict[str, Any]) -> None:
 
 
 def test_filter_and_paging_are_passed_to_the_query_unchanged() -> None:
-    """Filter, paging and the missing cap reach the queries as sent."""
     server = Server()
     query = {"$filter": "agentID eq 'O''B' and contains(metadata, '\"a\":')", "$top": "100000", "$skip": "3"}
     assert server.sap("GET", "/v1/memories", params=query).json() == {"value": []}
@@ -156,7 +149,7 @@ def test_the_count_ignores_paging() -> None:
 
 
 def test_a_last_page_is_counted_without_a_second_query(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever writes between the list and the count: only a list that may go on is counted by itself."""
+    """A separate count is needed only if the list may continue beyond the page."""
     server = Server()
     for _ in range(3):
         server.sap("POST", "/v1/memories", json=MEMORY)
@@ -170,7 +163,6 @@ def test_a_last_page_is_counted_without_a_second_query(monkeypatch: pytest.Monke
 
 
 def test_a_contradictory_filter_gives_an_empty_list() -> None:
-    """Two different values for one field match nothing, and are counted as nothing."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)
     query = {"$filter": "agentID eq 'a' and agentID eq 'b'", "$count": "true"}
@@ -182,7 +174,7 @@ def test_a_contradictory_filter_gives_an_empty_list() -> None:
     "query", ["%24filter=x", "%24top=-1", "%24top=x", "%24orderby=id", "%24filter=%FF", "%24count=1", "%24filter="]
 )
 def test_an_invalid_query_is_400(query: str) -> None:
-    """A query that cannot be read is refused with a text, never answered with more than was asked for."""
+    """Ignoring it would return more than was asked for."""
     response = Server().sap("GET", f"/v1/memories?{query}")
     assert (response.status_code, response.json()["error"]["code"]) == (400, "400")
 
@@ -191,7 +183,7 @@ def test_an_invalid_query_is_400(query: str) -> None:
 
 
 def test_a_search_uses_one_scope_and_returns_only_a_value_field() -> None:
-    """The scope is the token's tenant with exactly this agent and invoker; defaults are 0.6 and 10."""
+    """The default threshold is 0.6, and the default limit is 10."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY)
     response = server.sap("POST", "/v1/memories/search", json={**WHO, "query": "dark mode"})
@@ -226,13 +218,12 @@ def test_a_search_uses_one_scope_and_returns_only_a_value_field() -> None:
     ],
 )
 def test_a_search_enforces_the_limits_of_query_threshold_and_top(change: dict[str, Any], status: int) -> None:
-    """Query 5 to 5000 characters, threshold 0 to 1, top 1 to 50."""
     body = {**WHO, "query": "dark mode", **change}
     assert Server().sap("POST", "/v1/memories/search", json=body).status_code == status
 
 
 def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
-    """An index that is away or late is said so, never an empty result; what is still made ready says so itself."""
+    """An empty result would hide the problem."""
     server = Server(World(late=True))
     server.reasons = {"search": "the vector index in /srv/mnemolog is open in another process"}
     response = server.sap("POST", "/v1/memories/search", json={**WHO, "query": "dark mode"})
@@ -248,7 +239,6 @@ def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
 
 
 def test_the_policy_always_exists_and_can_be_updated_partially() -> None:
-    """Null is off, 0 is everything; what is not given stays."""
     server = Server()
     path = "/v1/admin/retentionConfig"
     start = server.sap("GET", path).json()
@@ -267,7 +257,6 @@ def test_the_policy_always_exists_and_can_be_updated_partially() -> None:
 
 @pytest.mark.parametrize("days", [-1, 1.5, "30", True, 10**9])
 def test_an_invalid_number_of_days_is_400(days: Any) -> None:
-    """Days are whole numbers from 0."""
     response = Server().sap("PATCH", "/v1/admin/retentionConfig", json={"messageDays": days})
     assert response.status_code == 400
     assert "messageDays" in response.json()["error"]["message"]
@@ -277,7 +266,6 @@ def test_an_invalid_number_of_days_is_400(days: Any) -> None:
 
 
 def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
-    """The first acceptance names the memory; gone since, it is 404."""
     server = Server()
     headers = {"idempotency-key": "k"}
     first = server.sap("POST", "/v1/memories", json=MEMORY, headers=headers).json()
@@ -293,7 +281,6 @@ def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
     ("reason", "status"), [(Reason.TOO_LARGE, 400), (Reason.INVALID, 400), (Reason.MALFORMED, 400)]
 )
 def test_a_rejection_keeps_its_status_and_text(reason: Reason, status: int) -> None:
-    """What the domain says is what the caller reads."""
     server = Server(World(answer=lambda _: Rejected(reason, "because")))
     response = server.sap("POST", "/v1/memories", json=MEMORY)
     assert (response.status_code, response.json()["error"]) == (status, {"code": str(status), "message": "because"})

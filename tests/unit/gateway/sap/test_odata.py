@@ -1,4 +1,4 @@
-"""The OData of the SAP SDK: what it sends is read as it was meant, and a mistake is never read as a wider filter."""
+"""The SAP SDK's OData is parsed as intended, and a mistake is never read as a wider filter."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ def literal(text: str) -> str:
     st.lists(st.tuples(st.sampled_from(["content", "metadata"]), TEXTS), max_size=4),
 )
 def test_a_filter_reads_back_as_it_was_written(equal: dict[str, str], contains: list[tuple[str, str]]) -> None:
-    """Any texts, quotes, brackets and ` and ` inside them too, survive the way over the SDK's spelling."""
     terms = [f"{name} eq {literal(text)}" for name, text in equal.items()]
     terms += [f"contains({target}, {literal(text)})" for target, text in contains]
     wanted = Filter(
@@ -41,22 +40,19 @@ def test_a_filter_reads_back_as_it_was_written(equal: dict[str, str], contains: 
 
 @given(st.one_of(TEXTS, st.text(alphabet="agentID eq'(),contains ", max_size=60)))
 def test_any_text_is_parsed_or_raises_a_service_error_with_a_position(text: str) -> None:
-    """No input makes the parser fail in another way than it should."""
     try:
         parse_filter(text, MEMORY_FIELDS)
     except ServiceError as problem:
-        assert "position" in problem.detail  # noqa: PT017 - most texts are no filter, some are
+        assert "position" in problem.detail  # noqa: PT017 - only some texts are valid filters
 
 
 def test_the_sdks_example_filters_are_parsed() -> None:
-    """The filters of the wire contract are read as written there."""
     text = "agentID eq 'ag''ent' and contains(content, 'dark'' mode')"
     assert parse_filter(text, MEMORY_FIELDS) == Filter(agent="ag'ent", contains=(Match("content", "dark' mode"),))
     assert parse_filter("contains( content,'a' )", MEMORY_FIELDS) == Filter(contains=(Match("content", "a"),))
 
 
 def test_a_filter_may_use_the_same_field_twice() -> None:
-    """Two `contains` on one target both hold; two equal `eq` are one."""
     text = "contains(content, 'a') and contains(content, 'b') and agentID eq 'x' and agentID eq 'x'"
     assert parse_filter(text, MEMORY_FIELDS) == Filter(
         agent="x", contains=(Match("content", "a"), Match("content", "b"))
@@ -64,7 +60,6 @@ def test_a_filter_may_use_the_same_field_twice() -> None:
 
 
 def test_contradicting_equalities_match_nothing() -> None:
-    """A field cannot equal two texts: nothing matches, which is not an error."""
     assert parse_filter("agentID eq 'a' and agentID eq 'b'", MEMORY_FIELDS) is None
 
 
@@ -95,7 +90,6 @@ def test_contradicting_equalities_match_nothing() -> None:
     ],
 )
 def test_a_syntax_error_is_reported_with_its_position(text: str, at: int) -> None:
-    """What is not in the grammar is refused, and the text says where."""
     with pytest.raises(ServiceError) as caught:
         parse_filter(text, MEMORY_FIELDS)
     assert caught.value.detail.endswith(f"at position {at}")
@@ -112,7 +106,7 @@ def test_a_syntax_error_is_reported_with_its_position(text: str, at: int) -> Non
     ],
 )
 def test_top_and_skip_have_no_upper_limit(given_: dict[str, str], skip: int, top: int | None, counted: bool) -> None:
-    """`$top` and `$skip` may be as large as anyone likes; options without a dollar sign are not ours."""
+    """Options without a dollar sign are ignored."""
     found = parse_listing({name: [text] for name, text in given_.items()}, MEMORY_FIELDS)
     assert found == (Filter(), skip, top, counted)
 
@@ -129,13 +123,13 @@ def test_top_and_skip_have_no_upper_limit(given_: dict[str, str], skip: int, top
     ],
 )
 def test_invalid_options_are_refused(given_: dict[str, Any]) -> None:
-    """No option is ignored silently: a list that is not what was asked for looks like one that is."""
+    """If an option were ignored, the wrong list would look like the right one."""
     with pytest.raises(ServiceError):
         parse_listing(given_, MEMORY_FIELDS)
 
 
 def test_a_filter_has_at_most_50_conditions() -> None:
-    """Each `contains` reads every text of its scope; the fifty-first is refused, and none is left out."""
+    """Each `contains` reads every text in its scope."""
     most = " and ".join(["contains(content, 'x')"] * 50)
     found = parse_filter(most, MEMORY_FIELDS)
     assert found is not None
