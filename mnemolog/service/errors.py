@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import NotRequired
 
 from pydantic import ValidationError
-from typing_extensions import TypedDict  # pydantic takes no other before Python 3.12
+from typing_extensions import TypedDict  # pydantic requires this one before Python 3.12
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Reason, Rejected

@@ -1,4 +1,4 @@
-"""Answer a request for an id alike, whether the id is malformed, unknown or another person's."""
+"""Give the same response for malformed ids, unknown ids and other people's ids."""
 
 from __future__ import annotations
 

@@ -108,7 +108,7 @@ class Recorder:
         if mode == "off":
             return
 
-        # Somebody may be checking an erasure, which must not store the name again (rule 5).
+        # The caller may be verifying an erasure, so do not store the name again (rule 5).
         if not result_count and hash((tenant, scope.invoker)) in self._erased:
             scope = UsageScope()
             query = None

@@ -1,4 +1,4 @@
-"""Read memories and messages by offset, as OData asks for them. Our own routes use the cursors of `paging`."""
+"""Read memories and messages by offset, for OData. The native routes use the cursors in `paging`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def read_slice(
     rows = await read(ctx.tenant, row_filter, skip, top, None) if top != 0 else []
     total = None
     if with_total:
-        # The last page gives the total, and a separate count might already differ.
+        # The last page implies the total, and a separate count could already differ.
         total = skip + len(rows) if _is_last_page(len(rows), skip, top) else await count(ctx.tenant, row_filter)
 
     if top == 0 and total is not None:

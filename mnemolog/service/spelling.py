@@ -28,7 +28,7 @@ def normalize_name(name: str) -> str:
 
 
 def guess_name(name: str, known_names: Sequence[str]) -> str | None:
-    """Return the known name of which `name` is another spelling, a synonym or a typo."""
+    """Return the known name that `name` resembles: another spelling, a synonym or a typo."""
     plain = normalize_name(name)
     by_plain = {normalize_name(candidate): candidate for candidate in known_names}
     if plain in by_plain:

@@ -1,4 +1,4 @@
-"""Results that are too long to hold in memory, and are therefore encoded while they are being sent."""
+"""Results that are too large for memory, and so are encoded as they are sent."""
 
 from __future__ import annotations
 

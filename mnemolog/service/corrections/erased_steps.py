@@ -1,7 +1,7 @@
-"""Keep the record that a tool has run when its call or its result is erased. Otherwise a model would run it again.
+"""Record that a tool ran when its call or result is erased, so that a model does not run it again.
 
-The record is a note in the call's turn. It has no name and no id of the call, since either may be what is erased.
-It is stored before the erasure, and counts only once the call or the result is gone. So a crash between them is safe.
+The record is a note in the call's turn. It omits the call's name and id, since either may be the data being erased. It
+is stored before the erasure and only takes effect once the call or result is gone, so a crash in between is safe.
 
 A session of the OpenAI Agents SDK builds its prompt from the listed messages, so there the record has a text.
 """
@@ -29,7 +29,7 @@ from mnemolog.service.ports import Ports
 
 
 async def store_erased_step_notes(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
-    """Store a note for each call that would lose its record with these messages, while its question stays.
+    """Store a note for each call whose record would be erased with these messages while its question remains.
 
     A rejected note is ignored, because nothing may stop an erasure.
     """
@@ -49,7 +49,7 @@ def _select_steps(rows: Sequence[MessageRow]) -> list[MessageRow]:
 
 
 async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) -> list[MessageRow]:
-    """Return a conversation from the oldest question of these steps on."""
+    """Return a conversation's messages, starting at the oldest question of these steps."""
     oldest = min(steps, key=lambda row: row["number"])
     named = await ports.provenance.read_messages(tenant, {row["question"] for row in steps if "question" in row})
     starts = [row for row in named if make_filter(row) == make_filter(oldest)]

@@ -1,7 +1,7 @@
-"""Erase a compaction's summary together with what it was made of.
+"""Erase a compaction's summary together with its sources.
 
-A summary is encrypted, so no search finds a text in it, but its provider can read it. It goes first, so that a retry
-after a crash still finds it. Nothing is lost with it: the session then has its earlier items again.
+A summary is encrypted, so searches cannot match it, but its provider can read it. It is erased first, so that a retry
+after a crash still finds it. Nothing is lost, because the session falls back to its earlier items.
 """
 
 from __future__ import annotations

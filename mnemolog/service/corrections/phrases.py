@@ -1,4 +1,4 @@
-"""Find a phrase in a text, whatever its case, its line breaks, its hyphens and its quotation marks.
+"""Find a phrase in a text, ignoring differences in case, line breaks, hyphens and quotation marks.
 
 A text *resembles* a phrase if it has the phrase as a search would see it: with other accents, with other punctuation
 between its words, or with its digits in other groups.
@@ -27,14 +27,14 @@ _UNSPACED = f'["\u3001\u3002\u3040-\u30ff{HAN}]'
 _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
 """French puts spaces inside quotation marks, and Chinese and Japanese break their lines anywhere."""
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
-"""JSON in a string of JSON has more than one backslash."""
+"""JSON nested in a JSON string has more than one backslash."""
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
 """A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
-"""No layout lies between two letters, so a long text can be cut there."""
+"""A long text can be split between two letters, because no layout occurs there."""
 _ASCII_SIGNS = bytes(code for code in range(128) if not chr(code).isalnum())
 _LEAST_JOINED_CHARACTERS = 4
-"""Without its punctuation, a shorter phrase is in too many texts: "3.5" would be in "1357"."""
+"""Without punctuation, a shorter phrase matches too many texts: "3.5" would match "1357"."""
 
 
 class Phrase:
@@ -54,19 +54,19 @@ class Phrase:
         self._letters = extract_letters(text)
 
     def is_in(self, text: str) -> bool:
-        """Tell whether a text contains the phrase."""
+        """Return whether a text contains the phrase."""
         folded = _fold_case(text)
         return self._folded in folded or self._is_loosely_in(folded)
 
     def is_in_json(self, text: str) -> bool:
-        """Tell whether JSON contains the phrase, also in a string that is JSON in turn."""
+        """Return whether JSON contains the phrase, including in nested JSON strings."""
         folded = _fold_case(text)
         if any(spelling in folded for spelling in self._in_json):
             return True
         return self._is_loosely_in(_fold_case(_decode_escapes(text)))
 
     def resembles(self, text: str) -> bool:
-        """Tell whether a text, which may be JSON, has the phrase in another spelling."""
+        """Return whether a text, which may be JSON, has the phrase in another spelling."""
         text = _decode_escapes(text)
         if self._letters not in extract_letters(text):  # A cheap filter before the slower steps.
             return False
@@ -79,7 +79,7 @@ class Phrase:
         return is_long and any(self._joined in _join_words(reading) for reading in readings)
 
     def _is_loosely_in(self, folded: str) -> bool:
-        """Tell whether a case-folded text has the phrase once the layout of both is ignored."""
+        """Return whether a case-folded text has the phrase once the layout of both is ignored."""
         # Layout never changes a letter or a digit, so this rules out most texts at a fraction of the cost.
         if self._ascii_letters not in _keep_ascii_letters(folded):
             return False
@@ -98,7 +98,7 @@ def _keep_ascii_letters(text: str) -> bytes:
 
 
 def _list_readings(text: str) -> set[str]:
-    """Return a text's readings without layout.
+    """Return the possible readings of a text with its layout removed.
 
     A hyphen at the end of a line may belong to its word or only break it.
     """

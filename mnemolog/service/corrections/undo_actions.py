@@ -1,4 +1,4 @@
-"""List the tool calls that may have rested on the data of an undo, so that a person can check what they have done."""
+"""List the tool calls that may have relied on undone data, so that a person can check their effects."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def find_actions(ports: Ports, tenant: str, selection: Selection) -> list[
 
 
 async def _find_callers(ports: Ports, tenant: str, rows: Collection[MessageRow]) -> list[MessageRow]:
-    """Return the replies whose calls have a result among the rows, but are not among them."""
+    """Return the replies outside `rows` whose calls have a result in `rows`."""
     turns: dict[str | None, list[MessageRow]] = defaultdict(list)
     for row in sorted(rows, key=lambda row: row["number"]):
         turns[row.get("question")].append(row)
@@ -50,7 +50,7 @@ async def _find_callers(ports: Ports, tenant: str, rows: Collection[MessageRow])
 
 
 async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[MessageRow]:
-    """Return the replies that name the same question as one, up to that one."""
+    """Return the replies to the same question as `last`, up to `last`."""
     questions = await ports.provenance.read_messages(tenant, [last["question"]])
     if not questions:
         return []
@@ -66,7 +66,7 @@ async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[
 
 
 def _describe_calls(row: MessageRow) -> list[UndoAction]:
-    """Return a message's calls, or those that a note of the chat route stands for."""
+    """Return the calls in a message, or those recorded in a chat route's note."""
     calls: list[tuple[str, str | None, str]] = [*read_all_calls(row)]  # each call's id, tool and arguments
     # The OpenAI-compatible route stores only the calls' ids, in a hidden message (`turns/step_notes.py`).
     match read_metadata(row, STEP_NOTE):

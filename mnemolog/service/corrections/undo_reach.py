@@ -15,7 +15,7 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.ports import Ports
 
 _CLOCK_SKEW = 3_600 * SECOND
-"""An answer has its timestamp from another partition's sequencer than a shared memory."""
+"""An answer and a shared memory get their timestamps from different sequencers."""
 
 
 def find_answer_period(selection: Selection) -> range:
@@ -25,7 +25,7 @@ def find_answer_period(selection: Selection) -> range:
     if selection.messages or not all(map(is_shared, selection.memories)):
         return period
 
-    # No answer was given a write before it was made, so the years of an earlier version need not be read.
+    # An answer cannot have been given a write that came later, so earlier answers need not be read.
     times = [fact.time for facts in selection.facts.values() for fact in facts if selection.covers(fact)]
     return range(max(period.start, min(times, default=0) - _CLOCK_SKEW), period.stop)
 

@@ -100,7 +100,7 @@ class ErasureAttempts:
         return records
 
     async def _find_stored(self, erasure: HoldOrErasure) -> PersonRecords:
-        """Return an erasure's data from before its cutoff. One of the kind "tenant" names no user, and has none."""
+        """Return an erasure's data from before its cutoff. A "tenant" erasure names no user, so it has none."""
         if erasure.what == "tenant":
             return PersonRecords()
         if erasure.extent is None:  # an erasure from an earlier release, or from a publisher, has only its timestamp

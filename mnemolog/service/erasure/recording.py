@@ -1,8 +1,8 @@
 """Record the request to erase a person, which is the first stage of the erasure (see `person`).
 
 The record is a fact in the log, so any process can continue the erasure. It stores the *extent*, which is the erasure's
-scope with its cutoff, and the inbox's backlog if there is one. It also lists the *things*, the ids of the data that
-will be erased, for the receipt.
+scope with its cutoff, and the inbox's backlog if there is one. For the receipt, it also lists the *things*: the ids of
+the data to erase.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class ErasureRecorder:
     async def begin(
         self, ctx: Context, user: str, extent: Extent, records: PersonRecords | None, backlog: Backlog | None = None
     ) -> tuple[str, Extent]:
-        """Record an erasure; return its id and extent. `records` is None if the views have not passed the cutoff.
+        """Record an erasure and return its id and extent. `records` is None if the views have not passed the cutoff.
 
         Raises ServiceError if the command is rejected.
         """
@@ -88,7 +88,7 @@ class ErasureRecorder:
         pending = await self._find_backlog(ctx, command_ends, **names)
         try:
             accepted = await self._bus.send(ctx, command, noun)
-        except ServiceError as error:  # After any other error, such as a legal hold, nothing may be erased later.
+        except ServiceError as error:  # After any other error, such as a legal hold, do not schedule an erasure.
             if error.reason is Reason.NOT_FOUND and (erasure_id := await self._record_backlog(ctx, pending)):
                 return erasure_id
             raise

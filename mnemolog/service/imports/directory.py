@@ -4,8 +4,8 @@
    sees changes and erasures.
 2. It is cached briefly after a part. The next part reads only the rows stored since, by any gateway.
 
-A *fingerprint* is the bits that an exported id shares with its local one (`ids.py`). A *part* is as much of an export
-as one request has.
+A *fingerprint* is the bits that an exported id shares with its local one (`ids.py`). A *part* is the portion of an
+export in one request.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mnemolog.service.imports.ids import get_fingerprint
 _MAX_PASSES = 20
 _MAX_PEOPLE = 8
 _KEPT_SECONDS = 10.0
-"""The cache's lifetime: enough for the next part to arrive, but short, as the user may be erased meanwhile."""
+"""The cache lifetime: long enough for the next part to arrive, but short because the user may be erased meanwhile."""
 
 
 def name_key(agent: str, key: str) -> str:

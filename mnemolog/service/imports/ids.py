@@ -21,7 +21,7 @@ _FINGERPRINT_BITS = 54
 _COUNTER_BITS = 8
 _TIME_BYTES = 6
 _VERSION_PLACE, _IMPORTED_VERSION = 14, "8"
-"""An imported undo's id is a UUID of version 8, and that of any other undo has version 5."""
+"""Imported undos have version 8 UUIDs, and all other undos have version 5."""
 
 
 def get_fingerprint(identifier: str) -> int:
@@ -32,7 +32,7 @@ def get_fingerprint(identifier: str) -> int:
 
 
 def is_imported_undo(undo_id: str) -> bool:
-    """Tell whether an undo came with an import. Releases up to 0.6.0 did not record that."""
+    """Return whether an undo came with an import. Releases up to 0.6.0 did not record that."""
     return undo_id.startswith(_IMPORTED_VERSION, _VERSION_PLACE)
 
 
@@ -43,7 +43,7 @@ def _format_id(milliseconds: int, slot: int, counter: int, fingerprint: int) -> 
 
 
 class IdMaker:
-    """Makes ascending ids, because lists sort rows with equal timestamps by id."""
+    """Generates ascending ids, because lists sort rows with equal timestamps by id."""
 
     def __init__(self, now: int) -> None:
         """`now` is in µs."""
@@ -65,7 +65,7 @@ class OwnerIds:
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
 
-        # An unused id has a hash of the owner in place of its timestamp, so that every import makes the same one.
+        # An unused id has a hash of the owner instead of a timestamp, so that every import generates the same one.
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
         self._unused_milliseconds = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
 
@@ -119,6 +119,6 @@ class OwnerIds:
 
 
 def _identify_piece(piece: str) -> tuple[int, str]:
-    """Return what an import preserves of a piece's name: its first message's fingerprint, and its suffix's digits."""
+    """Return the parts of a piece's name that survive an import: its first message's fingerprint and suffix digits."""
     first_message_id, _, suffix = piece.partition(".")
     return get_fingerprint(first_message_id), "".join(digit for digit in suffix if digit in "0123456789")[:20]

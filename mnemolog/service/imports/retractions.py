@@ -1,7 +1,7 @@
-"""Retire the stored memories that a newer export shows to be taken back.
+"""Retire the stored memories that a newer export has retracted.
 
-Usually a memory's own history brings its retirement. It cannot if the memory was erased at the source, or was pinned or
-tagged at the destination. Then the request to forget leads to it, or else the verdict on its message.
+A memory's own history usually includes its retirement, unless the memory was erased at the source, or pinned or tagged
+at the destination. It is then found through the request to forget, or the verdict on its message.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decide which stored messages a newer export withdraws or reinstates.
 
-1. Each undo of the source changes a message once. So importing an earlier export again takes nothing back.
-2. What was withdrawn or reinstated at the destination stays so.
+1. Each undo at the source changes a message only once, so reimporting an earlier export reverses nothing.
+2. Withdrawals and reinstatements made at the destination are kept.
 3. A regeneration has erased the earlier answer at the source. An import erases nothing, so it withdraws that answer.
 """
 
@@ -53,11 +53,11 @@ class WithdrawalFinder:
         """Return the imported answers to a question that were said before its first answer in the export."""
         rows = await read_answers(self._ports, self._tenant, question)
         said_at = from_text(answer.created)
-        # `said` is the original time, which an imported message has beside the time of its storing.
+        # `said` is an imported message's original time, as opposed to when it was stored.
         return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
 
     async def _is_imported(self, undo: str, stored: MessageRow) -> bool:
-        """Tell whether an undo came with an import. Up to 0.6.0, that shows only if the message arrived withdrawn."""
+        """Return whether an undo was imported. Up to 0.6.0, this is only known if the message arrived withdrawn."""
         if is_imported_undo(undo):
             return True
         undone_at = await self._ports.provenance.find_undo_time(self._tenant, undo, stored)

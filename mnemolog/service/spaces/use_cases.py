@@ -32,7 +32,7 @@ class Spaces(UseCases):
 
     @use_case()
     async def page(self, ctx: Context, key: str | None, skip: int, limit: int) -> CountedPage[SpaceRow]:
-        """List the spaces that the caller may see, oldest first; with a deduplication key, only the caller's own."""
+        """List the spaces visible to the caller, oldest first. With a deduplication key, list only the caller's own."""
         user = ctx.principal.user if key is None else ctx.principal.speaker
         page = await self.ports.queries.spaces(ctx.tenant, user, key, skip, limit)
         self.ports.record_usage(ctx, "list", len(page.items))

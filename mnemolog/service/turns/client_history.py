@@ -39,7 +39,7 @@ from mnemolog.service.turns.models import HeldMessage, HeldState, State
 from mnemolog.service.turns.sync_markers import HistoryMarkers
 
 _SPARE_MESSAGES, _ROWS_FOR_A_MESSAGE = 20, 10
-"""Each end of a conversation is read up to twice the client messages and some more, or ten times that with steps."""
+"""Each end of a conversation is read up to twice the history's length plus a margin, or ten times that with steps."""
 _END_BYTES = 16 << 20  # the most that is read of each end
 
 
@@ -108,7 +108,7 @@ class ClientHistory:
         self.rows = order_rows(sorted(rows.values(), key=lambda row: row["number"]))
 
     def set_match(self, place: int, row: MessageRow | None) -> None:
-        """Say that a client message has just been stored, or with None that it is new."""
+        """Record that a client message was just stored, or that it is new if `row` is None."""
         self.matches[place] = row
         self.states[place] = "stored" if row else "unknown"
 
@@ -140,7 +140,7 @@ class ClientHistory:
         self._hide_unknown_replies()
 
     async def reinstate(self, returned: Sequence[MessageRow]) -> None:
-        """Bring back the branches of abandoned matches. Those that stay withdrawn, as echoes of an undo, are gone."""
+        """Reinstate the branches of abandoned matches. Those that stay withdrawn as echoes of an undo count as gone."""
         echo_ids = await reinstate(self._ports, self._ctx, returned)
         for place, row in enumerate(self.matches):
             if row and row["id"] in echo_ids:
@@ -161,7 +161,7 @@ class ClientHistory:
                 await self._abandon_after_fork([row and {**row, "withdrawn": False} for row in self.matches])
 
     async def _store_unknown(self) -> None:
-        """Store the unknown messages in order, but not the program's instructions."""
+        """Store the unknown messages in order, except the program's instructions."""
         question = None
         for place, message in enumerate(self._messages):
             if self.states[place] == "unknown" and _is_worth_storing(message):
@@ -249,7 +249,7 @@ class ClientHistory:
         self._hide_unknown_replies()
 
     async def _read_end(self, *, newest_first: bool) -> list[MessageRow]:
-        """Return the messages at one end of the conversation, from the outside in: more for a longer history."""
+        """Return the messages at one end of the conversation, outermost first. A longer history reads more."""
         wanted = 2 * len(self._messages) + _SPARE_MESSAGES
         rows: list[MessageRow] = []
         spoken_count = size = 0
@@ -285,21 +285,22 @@ class ClientHistory:
                 self._hidden_by[place] = gone_places[0]
 
     async def _abandon_after_fork(self, matches: Sequence[MessageRow | None]) -> None:
-        """Abandon the stored messages that follow the last one which the history shares, if it has forked there."""
+        """If the history has forked, abandon the stored messages after the last shared one."""
         if (fork := find_fork(self._messages, matches, self.rows)) is None:
             return
         # A regenerated answer is stored after later turns, so these are read from its question on.
         start = await pairs.read_question(self._ports, self._ctx.tenant, fork) if "question" in fork else None
         rows = [start or fork, *await pairs.read_later(self._ports, self._ctx.tenant, start or fork)]
-        # What a concurrent call has stored since the comparison is no part of the branch that was left.
+        # Messages that a concurrent call stored after the comparison are not part of the old branch.
         newest = max(row["number"] for row in self.rows)
         left = list_left_behind([row for row in rows if row["number"] <= newest], fork, matches)
         await abandon(self._ports, self._ctx, left)
 
     async def _store(self, place: int, question: MessageRow | None) -> None:
-        """Store a message under a key of its ref. That stops concurrent calls, and outlives the markers by a day.
+        """Store a message under a key derived from its ref.
 
-        A reply that echoes an undone or erased text is withdrawn.
+        The key stops concurrent duplicates, and outlives the markers by a day. A reply that echoes an undone or erased
+        text is withdrawn.
         """
         message = self._messages[place]
         new = message.model_copy(update={"metadata": {**(message.metadata or {}), REF: message.ref}})
@@ -350,7 +351,7 @@ def _drop_key(ctx: Context) -> Context:
 
 @contextmanager
 def tolerate_spent_branches() -> Iterator[None]:
-    """Let a chat go on although its messages cannot be withdrawn or reinstated, which works only so often."""
+    """Let a chat continue when its messages have been withdrawn and reinstated too many times."""
     try:
         yield
     except ServiceError as error:
@@ -384,7 +385,7 @@ def _find_state(message: HeldMessage, row: MessageRow | None, undone_ids: set[st
 
 
 def _is_question(message: HeldMessage) -> bool:
-    """Tell whether a client message begins a turn."""
+    """Return whether a client message begins a turn."""
     return message.role == "user" and message.text != NO_WORDS
 
 

@@ -1,7 +1,8 @@
 """Cache which steps of a long turn are live, so that the check of each new step need not read them all again.
 
 Only a fact of its conversation withdraws or erases a step without its question. A new message's version counts all
-facts of the conversation, and its number only the messages. While their difference stays, nothing has been taken back.
+facts of the conversation, and its number only the messages. If their difference is unchanged, nothing was withdrawn or
+erased.
 """
 
 from __future__ import annotations
@@ -12,18 +13,18 @@ from mnemolog.service.ports import Ports
 
 _MOST_TURNS = 256
 _live_ids: dict[tuple[str, int], frozenset[str]] = {}
-"""By a question's id and its conversation's changes. It has only ids, so it keeps no erased text."""
+"""Keyed by question id and the conversation's change count. It stores only ids, so it retains no erased text."""
 
 
 async def drop_live_steps(
     ports: Ports, tenant: str, question_id: str, texts: Mapping[str, str | None], changes: int
 ) -> dict[str, str | None]:
-    """Return the texts without those of the turn's steps that are neither withdrawn nor erased.
+    """Return `texts` without the turn's live steps.
 
     Call it after a write. `changes` is the number of the conversation's earlier facts that have added no message.
     """
     known_ids = _live_ids.get((question_id, changes), frozenset())
-    # Ids begin with their timestamp, so these are of what was stored after the question.
+    # Ids begin with a timestamp, so these were stored after the question.
     new_ids = [identifier for identifier in texts.keys() - known_ids if identifier > question_id]
     rows = await ports.provenance.read_messages(tenant, new_ids)
     known_ids |= {row["id"] for row in rows if row.get("question") == question_id and not row.get("withdrawn")}

@@ -44,7 +44,7 @@ def list_lines(
 
 
 def _make_line(entry: Entry, *, is_for_person: bool) -> Line:
-    """Return an entry with its role in the prompt. Steps, and a system message that may not instruct, get "user"."""
+    """Return an entry as a prompt line. Steps and untrusted system messages get the role "user"."""
     if entry.row["role"] == "SYSTEM" and not is_for_person and read_metadata(entry.row, BY_PERSON):
         return Line("user", defuse_blocks(entry.text), entry.turn)
     return Line("user" if entry.steps else entry.row["role"].lower(), entry.text, entry.turn)
@@ -53,7 +53,7 @@ def _make_line(entry: Entry, *, is_for_person: bool) -> Line:
 def _list_dates(questions: Sequence[Entry], now: datetime | None) -> list[str]:
     """Return a date or "" for each question, and for the new one.
 
-    Those after a pause have a date. So has the first, if there is any pause.
+    Questions after a pause are dated. If there is any pause, the first question is dated too.
     """
     if now is None:
         return [""] * (len(questions) + 1)
@@ -66,6 +66,6 @@ def _list_dates(questions: Sequence[Entry], now: datetime | None) -> list[str]:
 
 
 def _list_names(speakers: Sequence[str | None]) -> list[str]:
-    """Return a label such as `[from Odile]` for each named speaker. All are "" unless there are several names."""
+    """Return a label such as `[from Odile]` for each named speaker, or only "" unless there are several names."""
     are_several = len(set(filter(None, speakers))) > 1
     return [format_name(name) if name and are_several else "" for name in speakers]

@@ -8,18 +8,18 @@ from collections.abc import Sequence
 from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
-"""`estimate_tokens` counts at least one token for so many characters."""
+"""`estimate_tokens` counts at least one token per this many characters."""
 _DIGIT_GROUP = re.compile("[0-9]{2,3}")
 """`estimate_tokens` counts each of these as one token."""
 _MOST_CACHED_COUNTS = 50_000
 _counts: dict[int, int] = {}
-"""A cache, since each turn counts the last one's messages again. Its keys are hashes, so it keeps no erased text."""
+"""Each turn recounts the previous turn's messages. The keys are hashes, so this cache retains no erased text."""
 
 
 def count_tokens(text: str, limit: int) -> int:
-    """Return the tokens of a text. A text that is surely above `limit` is not counted, and gets `limit` + 1.
+    """Count the tokens in a text, or return `limit` + 1 without counting if it is certainly too long.
 
-    Each digit counts, as it does for Llama 2, Gemma, Qwen and SmolLM. A window is what such a small model can hold.
+    Each digit is one token, as for Llama 2, Gemma, Qwen and SmolLM, because windows are meant for such small models.
     """
     if len(text) > limit * _MOST_TOKEN_CHARACTERS:
         return limit + 1
@@ -33,7 +33,7 @@ def count_tokens(text: str, limit: int) -> int:
 
 
 def cut_text(text: str, tokens: int) -> str:
-    """Return a text that fits, or else its two ends with a placeholder between them."""
+    """Return the text if it fits, or else its two ends with a placeholder between them."""
     length = min(len(text), max(tokens, 0) * _MOST_TOKEN_CHARACTERS)
     while True:
         candidate = keep_ends(text, length)
@@ -44,7 +44,7 @@ def cut_text(text: str, tokens: int) -> str:
 
 
 def keep_ends(text: str, length: int) -> str:
-    """Return a text of up to `length` characters as it is, and of a longer one the two ends."""
+    """Shorten a text that exceeds `length` characters by keeping only its two ends."""
     if len(text) <= length:
         return text
     half = length // 2
@@ -52,7 +52,7 @@ def keep_ends(text: str, length: int) -> str:
 
 
 def share_tokens(sizes: Sequence[int], tokens: int) -> int:
-    """Return the highest limit for each text at which all fit into `tokens`. Short texts leave more to long ones.
+    """Return the highest per-text limit that fits all texts into `tokens`. Short texts leave more room for long ones.
 
     The sizes 10, 80 and 200 share 100 tokens with a limit of 45: the first keeps its 10, and the others split the rest.
     """

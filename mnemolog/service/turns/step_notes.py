@@ -1,7 +1,7 @@
-"""Remember with which context each step of a relayed turn was written, without storing the step.
+"""Record the context under which each step of a relayed turn was written, without storing the step.
 
-A reply that calls tools leaves a note with the calls' ids, for the plan of an undo, and a digest of the context.
-Signed thinking is valid only under the digest of its own step. A step without a note has that of the step before it.
+A reply that calls tools leaves a note with the calls' ids, for the plan of an undo, and a digest of the context. Signed
+thinking is valid only under the digest of its own step. A step without a note inherits the previous step's digest.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _HEAD_LINES = 2
 
 
 def make_digest(context: TurnContext, hidden_places: Iterable[int]) -> str:
-    """Return a name for what the route changes in a request. It outlives erasures, so no recalled word goes into it."""
+    """Return a digest of the route's changes to a request. It outlives erasures, so it includes no recalled text."""
     head = context.text.split("\n")[:_HEAD_LINES]
     items = [f"{item.id} {item.version} {len(item.text)}" for item in context.items]
     return proposal_id("context", *head, str(len(context.text)), *items, *map(str, hidden_places))
@@ -37,7 +37,7 @@ def make_note(reply_metadata: Mapping[str, Any] | None, digest: str) -> Json:
 
 
 def find_digests(dialogue: Dialogue, question: MessageRow, rows: Sequence[MessageRow]) -> dict[int, str | None]:
-    """Return the digest of each reply after the question, by its place in the request. It is None if it is unknown."""
+    """Return the digest of each reply after the question, or None if unknown, by its index in the request."""
     noted: dict[str | None, str] = {}
     for row in rows:
         match read_metadata(row, STEP_NOTE):

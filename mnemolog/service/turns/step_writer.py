@@ -44,7 +44,7 @@ from mnemolog.service.turns.live_steps import drop_live_steps
 from mnemolog.service.turns.models import NewAnswer
 from mnemolog.service.turns.replies import Replies, Texts, extend_key
 
-# A turn with fewer rows is read whole. Of a longer one, only the last replies are read at first.
+# Turns with fewer rows are read in full. For longer ones, only the last replies are read at first.
 _SHORT_TURN_ROWS, _LAST_REPLIES = 12, 2
 
 
@@ -66,7 +66,7 @@ class StepWriter:
     async def store_results(
         self, results: Mapping[str, str], failures: Mapping[str, Failure], *, is_whole: bool
     ) -> list[Message]:
-        """Store the results of calls, by the calls' ids or else their tools' names.
+        """Store tool results, keyed by call id or tool name.
 
         `is_whole` says that the model gets them uncut. Raises ServiceError if the turn has calls, and a key names none
         of them.
@@ -94,7 +94,7 @@ class StepWriter:
         return await self._store_steps(messages, steps, {row["id"] for row in steps if is_awaited})
 
     async def drop_finished(self, calls: Sequence[ToolCall]) -> list[ToolCall]:
-        """Return the open calls without those whose result was stored under this key, and has been erased since."""
+        """Filter out the open calls whose result was stored under this key and later erased."""
         if not calls or self._ctx.idempotency_key is None:
             return [*calls]
 
@@ -112,14 +112,14 @@ class StepWriter:
         return unfinished
 
     async def withdraw_if_ended(self, step: Message, answer_part: str) -> bool:
-        """Withdraw a step that follows its turn's answer, so that it is not run. Return whether it was such a step."""
+        """Withdraw a step that follows its turn's answer, so that it is not run. Return whether it was withdrawn."""
         if step.withdrawn or not await self._follows_answer(step.id, answer_part):
             return False
         await self._replies.withdraw(step.id, "ended")
         return True
 
     async def check_new_steps(self, rows: Sequence[MessageRow], outcome: Accepted) -> list[Message]:
-        """Check steps as `Replies.check_late` does, at a cost that does not grow with the length of their turn."""
+        """Check steps like `Replies.check_late`, at a cost independent of the turn's length."""
         texts = self._texts
         if not outcome.repeated:
             # The stream's version counts all its facts, and a message's number only the additions.
@@ -128,7 +128,7 @@ class StepWriter:
         return [await self._replies.check_late(row, texts) for row in rows]
 
     async def _find_real_result(self, results: Mapping[str, str]) -> MessageRow | None:
-        """Return the result that a slower attempt has stored by now for the one call that `results` gives up."""
+        """If `results` gives up on a single call, return any real result that a slower attempt has since stored."""
         if [*results.values()] != [GIVEN_UP]:
             return None
         (call_id,) = results
@@ -143,7 +143,7 @@ class StepWriter:
     def _make_results(
         self, results: Mapping[str, str], failures: Mapping[str, Failure], names: Container[str], *, is_whole: bool
     ) -> list[NewAnswer]:
-        """Return a message for each result. The keys that are in `names` are those of tools, and the others are ids."""
+        """Return a message for each result. Keys in `names` are tool names, and the others are call ids."""
         messages = []
         for key, text in results.items():
             marks: dict[str, Any] = {} if is_whole else {OWN_LIST: True}
@@ -166,7 +166,7 @@ class StepWriter:
             replies = await pairs.read_replies(self._ports, self._ctx.tenant, self._question)
 
         steps = [*filter(is_step, replies)]
-        # An equal call is no retry if the caller has itself stored the result of the stored one.
+        # An identical call is not a retry if the caller itself stored the earlier call's result.
         done_ids = {
             row["id"]
             for row, call, result in pair_steps(steps)
@@ -176,7 +176,7 @@ class StepWriter:
         return step
 
     async def _follows_answer(self, step_id: str, answer_part: str) -> bool:
-        """Tell whether this call's idempotency key has stored its answer before a step."""
+        """Return whether this call's idempotency key has stored its answer before a step."""
         if self._ctx.idempotency_key is None:
             return False
         step = await self._ports.queries.message(self._ctx.tenant, step_id)
@@ -195,7 +195,7 @@ class StepWriter:
         return False
 
     async def _store_new_steps(self, messages: Sequence[NewAnswer]) -> list[Message]:
-        """Store steps without reading their turn. Return none if their calls' ids have been used under this key."""
+        """Store steps without reading their turn. Return [] if their call ids were already used under this key."""
         keyed_ctx = extend_key(self._ctx, _make_key_part(messages[0].role, 0, _list_call_keys(messages)))
         chat = pairs.make_filter(self._question)
         try:
@@ -209,10 +209,10 @@ class StepWriter:
     async def _store_steps(
         self, messages: Sequence[NewAnswer], steps: Sequence[MessageRow], done_ids: Container[str]
     ) -> list[Message]:
-        """Store steps under a key part of their calls' ids, or return those that a first attempt has stored.
+        """Store steps under a key part derived from their call ids, or return those that an earlier attempt stored.
 
-        Some servers number their calls anew in each reply. So another step with the same ids takes the next part, as
-        does one that equals a step in `done_ids`.
+        Some servers restart their call numbering in each reply. So another step with the same ids takes the next part,
+        as does one that equals a step in `done_ids`.
         """
         chat = pairs.make_filter(self._question)
         expected = [_describe_step(fit_message(new, chat).text, new.metadata) for new in messages]
@@ -243,7 +243,7 @@ class StepWriter:
         return pairs.select_replies(self._question, rows) if len(rows) < _SHORT_TURN_ROWS else None
 
     async def _read_last_replies(self) -> list[MessageRow]:
-        """Return those of the model's last replies in the conversation that belong to this turn."""
+        """Return the model's last replies in the conversation, keeping only those from this turn."""
         replies = replace(pairs.make_filter(self._question), role="ASSISTANT")
         rows = await pairs.read_before(self._ports, self._ctx.tenant, replies, None, _LAST_REPLIES)
         return [row for row in rows if row.get("question") == self._question["id"]]
@@ -270,7 +270,10 @@ def _list_call_keys(messages: Sequence[NewAnswer]) -> list[str]:
 
 
 def _list_runnable_calls(replies: Iterable[MessageRow]) -> list[Call]:
-    """Return the calls of replies. A program that reads them from a reply itself may run those of an unfinished one."""
+    """Return the calls in replies.
+
+    Unfinished replies count, since a program that parses them itself may run their calls.
+    """
     calls: list[Call] = []
     for row in replies:
         if is_unfinished(row):
@@ -281,7 +284,7 @@ def _list_runnable_calls(replies: Iterable[MessageRow]) -> list[Call]:
 
 
 def _is_known_to_caller(result: MessageRow, texts: Texts, *, needs_text: bool) -> bool:
-    """Tell whether `texts` has a result as its caller stored it, and not as a line of an earlier attempt.
+    """Return whether `texts` has a result as its caller stored it, and not as a line of an earlier attempt.
 
     A text that was left out may be either. It counts, unless `needs_text` is set.
     """
@@ -292,7 +295,7 @@ def _is_known_to_caller(result: MessageRow, texts: Texts, *, needs_text: bool) -
 
 
 def _describe_step(text: str, metadata: Mapping[str, Any] | None) -> tuple[str, list[str], list[str]]:
-    """Return what makes two steps equal: the text, the keys of the calls, and the calls themselves."""
+    """Return a step's comparison key: its text, call keys and calls."""
     calls = extract_calls(metadata)
     keys = [call.key for call in calls] or [get_call_key(metadata) or ""]
     return text, keys, [f"{call.name}({call.arguments})" for call in calls]
