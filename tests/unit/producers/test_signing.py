@@ -118,7 +118,7 @@ def test_a_hanging_renewal_does_not_block_signing_while_the_grant_is_valid() -> 
     wait_for_renewal()
 
 
-def test_an_expired_grant_without_a_server_names_the_renew_command() -> None:
+def test_an_expired_grant_without_a_server_suggests_the_renew_command() -> None:
     server = GrantServer(now=NOON + DAY)
     signer = Signer(KeyFile(make_key_file()), clock=lambda: server.now)
     with pytest.raises(NotAllowed, match="mnemolog keys renew"):
@@ -152,7 +152,7 @@ def test_a_missing_or_malformed_key_file_is_rejected(text: str, tmp_path: Path) 
         KeyFile.read(file)
 
 
-def test_a_publisher_that_signs_is_the_actor_of_its_key() -> None:
+def test_a_signing_publisher_takes_its_tenant_and_actor_from_its_key() -> None:
     """Tenant and actor may be omitted, and must otherwise match the key."""
     signer = GrantServer().signer()
     assert spoken_as(signer, "", "") == spoken_as(signer, "acme", ACTOR) == ("acme", ACTOR)

@@ -64,7 +64,7 @@ async def check_outage(server, call):
 
 
 @story
-async def test_a_hanging_redis_is_asked_once():
+async def test_a_hanging_redis_gets_only_one_request():
     async with Server(lambda request: b"+OK\r\n" * request.count(b"*")) as server:
         transport = RedisTransport(connect(f"redis://{server.address}"), TIMEOUT)
         server.push_async_callback(transport.close)
@@ -72,7 +72,7 @@ async def test_a_hanging_redis_is_asked_once():
 
 
 @story
-async def test_a_hanging_qdrant_is_asked_once():
+async def test_a_hanging_qdrant_gets_only_one_request():
     body = b'{"result": {"exists": true}}'
     reply = b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body)
     async with Server(lambda _: reply) as server:

@@ -53,7 +53,7 @@ def test_guarantee_7_a_person_is_not_listed_if_the_erasure_ends_meanwhile(monkey
     assert asyncio.run(main()) == ["bob"]
 
 
-def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
+def test_an_export_shows_imported_dates_and_the_legal_hold() -> None:
 
     async def main() -> Json:
         deployment, ann = Deployment(1, ties=False), Owner(agent="bot", invoker="ann")
@@ -69,7 +69,7 @@ def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
     assert "A legal hold keeps all of this" in page(copy)
 
 
-def test_a_copy_shows_all_due_extractions_that_share_a_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_export_shows_all_due_extractions_that_share_a_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timers of many sessions can fire at once, and their index entries then fill more than a page."""
     monkeypatch.setattr("mnemolog.projections.person_export._MAX_PAGE_ROWS", 1)
     strategies = [{"type": "extract_memories", "trigger": {"ttl": 1}, "opts": {"softDelete": False}}]

@@ -85,7 +85,7 @@ def rebuilt(pipeline: Pipeline) -> object:
     return views(store)
 
 
-def test_a_full_read_leaves_out_the_command_that_it_may_have_cut() -> None:
+def test_a_full_read_drops_its_last_command_if_that_may_be_incomplete() -> None:
     """Whatever the limit cuts off, what is kept ends where a command ends; a shorter read is the end of the log."""
     one, two = [fact(0, n, 3) for n in range(3)], [fact(1, n, 2) for n in range(2)]
     records = [*one, *two]
@@ -107,7 +107,7 @@ def test_a_null_record_marks_the_end_of_a_command() -> None:
     assert len(drop_partial_command([fact(0, 0, 1), null, fact(1, 0, 2)], 3)) == 2
 
 
-def test_one_command_as_large_as_the_read_goes_on() -> None:
+def test_a_command_that_fills_the_whole_read_is_still_applied() -> None:
     """A read that holds nothing but one command's facts is applied: waiting would be for ever."""
     assert len(drop_partial_command([fact(0, n, 9) for n in range(3)], 3)) == 3
 
@@ -241,7 +241,7 @@ def test_guarantee_6_the_checkpoint_does_not_advance_when_the_store_was_lost() -
 
 
 @pytest.mark.parametrize("when", [1, 2, 3])
-def test_guarantee_6_a_prefetched_batch_loses_and_doubles_nothing_when_the_store_fails(
+def test_guarantee_6_a_prefetched_batch_is_applied_exactly_once_when_the_store_fails(
     when: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A store that fails, or that is lost, while the next batch is ready: no fact is left out, none applied twice."""
@@ -266,7 +266,7 @@ def test_guarantee_6_a_prefetched_batch_loses_and_doubles_nothing_when_the_store
     assert views(lost) == rebuilt(pipeline)
 
 
-def test_a_new_projector_goes_on_from_the_stores_checkpoint() -> None:
+def test_a_new_projector_resumes_from_the_stores_checkpoint() -> None:
     """A restart reads what is new, not the whole log."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"), add_memory("two"))
@@ -276,7 +276,7 @@ def test_a_new_projector_goes_on_from_the_stores_checkpoint() -> None:
     assert views(pipeline.store) == rebuilt(pipeline)
 
 
-def test_guarantee_6_a_zombie_changes_nothing() -> None:
+def test_guarantee_6_a_stale_second_projector_changes_nothing() -> None:
     """A second projector that is late applies nothing again and sets nothing back; it comes to the same end."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"))
@@ -292,7 +292,7 @@ def test_guarantee_6_a_zombie_changes_nothing() -> None:
     assert zombie.checkpoint == pipeline.projectors[0].checkpoint
 
 
-def test_every_change_of_a_memory_ranks_it_last() -> None:
+def test_every_change_moves_a_memory_to_the_end_of_the_change_index() -> None:
     """Searches keep an owner's texts and metadata, and read again only what comes after the last change they know."""
     pipeline = Pipeline()
     first = pipeline.say(add_memory("one", metadata={"topic": "ui"}))

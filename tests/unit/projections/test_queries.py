@@ -125,7 +125,7 @@ def test_equal_timestamps_in_several_partitions_are_ordered_by_id(what: str) -> 
     asyncio.run(compared())
 
 
-def test_what_was_erased_is_in_no_list_and_no_count(both: tuple[Deployment, Deployment]) -> None:
+def test_erased_items_appear_in_no_list_or_count(both: tuple[Deployment, Deployment]) -> None:
     """Of any filter, in any partition."""
 
     async def asked(here: Deployment) -> None:
@@ -140,7 +140,7 @@ def test_what_was_erased_is_in_no_list_and_no_count(both: tuple[Deployment, Depl
         asyncio.run(asked(here))
 
 
-def test_everything_is_found_by_its_id_in_its_tenant_only(both: tuple[Deployment, Deployment]) -> None:
+def test_items_are_found_by_id_only_in_their_own_tenant(both: tuple[Deployment, Deployment]) -> None:
     """A foreign tenant's id, another user's space, or no id at all: nothing."""
 
     async def asked(here: Deployment) -> None:
@@ -222,7 +222,7 @@ def test_sessions_and_events_are_read_in_their_spaces_partition(both: tuple[Depl
         asyncio.run(asked(here))
 
 
-def test_credentials_and_policies_are_found_wherever_they_lie(both: tuple[Deployment, Deployment]) -> None:
+def test_credentials_and_policies_are_found_in_any_partition(both: tuple[Deployment, Deployment]) -> None:
     """A client by its id over all tenants, a policy also where none was ever set."""
 
     async def asked(here: Deployment) -> None:

@@ -17,7 +17,7 @@ from tests.support.pipeline import Pipeline
 pytestmark = pytest.mark.unit
 
 
-def test_a_late_worker_changes_nothing():
+def test_lists_do_not_depend_on_when_the_retention_worker_runs():
     line, dice, made = Pipeline(4), random.Random(0), []
     for _ in range(30):
         user, days, removed = dice.choice("ab"), dice.choice([None, 1, 3]), dice.random() < 0.3

@@ -59,7 +59,7 @@ def opened(tmp_path: Path) -> Any:
     asyncio.run(found.store.close())
 
 
-def test_guarantee_a_revoked_credential_opens_nothing_a_request_later(opened: Opened) -> None:
+def test_a_revoked_credential_is_gone_from_the_cache_by_the_next_request(opened: Opened) -> None:
     """It is read once, also while others write, and asked for again as soon as it has changed."""
     assert opened.page() == [(1, KEY, {"id": "t-1"})]
     before = opened.reads
@@ -72,7 +72,7 @@ def test_guarantee_a_revoked_credential_opens_nothing_a_request_later(opened: Op
     assert opened.page() == [(1, KEY, {"id": "t-1"})]
 
 
-def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
+def test_a_credential_that_is_revoked_while_it_is_read_is_not_cached(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The request under way may still pass; the next one does not."""
@@ -89,7 +89,7 @@ def test_a_credential_that_is_revoked_while_it_is_read_is_not_kept(
     assert opened.page() == []
 
 
-def test_rows_are_answered_as_the_last_batch_left_them(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_rows_reflect_the_last_batch(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
     def rows(*wanted: str) -> Sequence[object]:
         return asyncio.run(opened.store.rows(0, wanted))
 

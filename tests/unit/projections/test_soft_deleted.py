@@ -120,7 +120,7 @@ def test_restored_older_views_hide_the_session_once_they_catch_up(scene: Scene) 
     assert scene.list_hidden(projected(scene, scene.views))
 
 
-def test_a_zombie_projector_changes_nothing(scene: Scene) -> None:
+def test_a_stale_projector_does_not_bring_the_session_back(scene: Scene) -> None:
     """It applies the facts from before once more, and is told that they are there."""
     scene.line.project()
     asyncio.run(scene.zombie.step())
@@ -128,7 +128,7 @@ def test_a_zombie_projector_changes_nothing(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("state", ["none", "of the beginning", "of before"])
-def test_a_sequencer_that_starts_again_still_refuses(scene: Scene, state: str) -> None:
+def test_a_restarted_sequencer_still_rejects_writes_to_the_session(scene: Scene, state: str) -> None:
     """With a snapshot of before the deletion, an older one, or none: it replays to the end first."""
     found = {"none": MemorySnapshot(KEY), "of the beginning": scene.snapshot, "of before": scene.saved}[state]
     sequencing = SequencerLoop(scene.line.log, lambda: found, Rules())
@@ -139,7 +139,7 @@ def test_a_sequencer_that_starts_again_still_refuses(scene: Scene, state: str) -
     assert scene.list_hidden(scene.line.store)
 
 
-def test_a_retried_write_gets_its_answer_and_brings_nothing_back(scene: Scene) -> None:
+def test_a_retried_write_returns_its_original_result_and_restores_nothing(scene: Scene) -> None:
     """The first acceptance again, under its command's id: no fact, nothing to see."""
     line = scene.line
     records = asyncio.run(line.log.commands(0, 0, 100))

@@ -69,7 +69,7 @@ def test_a_refused_option_is_not_sent_again(model, read, when, error):
     ("unusable", "working_format"),
     [("I noted that she likes tea.", "json_object"), ('{"notes": []}', None), ("", None)],
 )
-def test_a_format_that_is_accepted_but_gives_unusable_answers_is_left(model, read, unusable, working_format):
+def test_a_format_that_is_accepted_but_gives_unusable_answers_is_abandoned(model, read, unusable, working_format):
     def answer(request):
         works = request.body.get("response_format", {}).get("type") == working_format
         models.said(request, GOOD if works else unusable)
@@ -89,7 +89,7 @@ def test_a_format_that_is_accepted_but_gives_unusable_answers_is_left(model, rea
         (f'She said ["tea"], so: {GOOD}', ["Likes tea."]),
     ],
 )
-def test_a_bare_list_is_accepted_unless_there_is_the_object(model, read, answer, notes):
+def test_a_bare_list_is_accepted_if_the_answer_has_no_object(model, read, answer, notes):
     model.says = lambda request: models.said(request, answer)
     assert (read(), len(model.asked)) == (notes, 1)
 
@@ -103,7 +103,7 @@ def test_a_piece_is_halved_until_it_fits(model, read):
     assert len(model.asked) < 8
 
 
-def test_retry_after_is_obeyed_here_if_short_and_else_by_the_caller(model, read):
+def test_a_short_retry_after_is_obeyed_here_and_a_long_one_is_passed_to_the_caller(model, read):
     refuse(model, lambda _: len(model.asked) < 3, {}, 429, **{"retry-after": "Thu, 01 Jan 2026 00:00:00 GMT"})
     assert read()
     refuse(model.reset(), bool, {}, 429, **{"retry-after": "600"})
@@ -113,7 +113,7 @@ def test_retry_after_is_obeyed_here_if_short_and_else_by_the_caller(model, read)
 
 
 @pytest.mark.parametrize("message", ["unknown model", "flagged: I have a rare disease", "wrong key sk-secret"])
-def test_an_error_has_the_reason_but_neither_text_nor_key(model, read, message):
+def test_an_error_gives_the_reason_without_the_text_or_the_key(model, read, message):
     refuse(model, bool, {"code": "denied", "param": "model", "message": message}, 403)
     with pytest.raises(ModelUnavailable, match="403, code: denied, param: model") as error:
         read("I have a rare disease.")
@@ -129,12 +129,12 @@ def test_an_error_has_the_reason_but_neither_text_nor_key(model, read, message):
         '{"memories": [{"text": "Likes tea."}, " ", "Likes  tea."]}',
     ],
 )
-def test_the_answer_is_found_in_what_surrounds_it(model, read, content):
+def test_the_answer_is_extracted_from_surrounding_text(model, read, content):
     model.says = lambda one: models.said(one, content)
     assert read() == ["Likes tea."]
 
 
-def test_a_model_without_a_system_role_gets_the_instructions_from_the_user(model, read):
+def test_a_model_without_a_system_role_gets_the_instructions_in_a_user_message(model, read):
     refuse(model, lambda body: body["messages"][0]["role"] == "system", "System role not supported")
     read()
     (_, refused), (_, accepted) = model.asked
@@ -153,7 +153,7 @@ def answer_with(model, **message):
 @pytest.mark.parametrize(
     "message", [{"reasoning_content": GOOD}, {"reasoning": GOOD}, {"tool_calls": [{"function": {"arguments": GOOD}}]}]
 )
-def test_an_answer_is_found_outside_an_empty_content(model, read, message):
+def test_an_answer_is_found_in_other_fields_if_the_content_is_empty(model, read, message):
     answer_with(model, **message)
     assert read() == ["Likes tea."]
 
@@ -218,7 +218,7 @@ FAILURES = {
 
 
 @pytest.mark.parametrize(("status", "body", "if_the_text"), FAILURES.values(), ids=FAILURES)
-def test_a_probe_tells_an_outage_from_a_rejected_text(model, read, status, body, if_the_text):
+def test_a_probe_distinguishes_an_outage_from_a_rejected_text(model, read, status, body, if_the_text):
     def fail(request):
         models.written(request, status, json.dumps(body).encode())
 
@@ -233,7 +233,7 @@ def test_a_probe_tells_an_outage_from_a_rejected_text(model, read, status, body,
     assert getattr(refusal.value, "counts", True)
 
 
-def test_an_outage_that_ends_before_the_probe_blames_no_text(model, read):
+def test_an_outage_that_ends_before_the_probe_is_not_blamed_on_the_text(model, read):
     refuse(model, lambda _: len(model.asked) == 1, {}, 403)
     assert read() == ["Noted: I like tea."]
 

@@ -39,7 +39,7 @@ def answer_with(body, status=200):
     return lambda request: (request.said(), request.reply(json.dumps(body or request.path).encode(), status))
 
 
-def test_an_unknown_authority_is_named_and_can_be_trusted(post, tmp_path, monkeypatch):
+def test_an_unknown_certificate_authority_is_reported_and_can_be_trusted(post, tmp_path, monkeypatch):
     authority = Authority(tmp_path)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(authority.server().both)
@@ -58,7 +58,7 @@ def test_a_proxy_is_used_if_allowed(post, monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["PIN 4711", "I have\na rare  disease, sadly"])
-def test_the_reason_quotes_no_text_however_short(post, text):
+def test_the_reason_never_quotes_even_a_short_text(post, text):
     with served(answer_with({"error": {"code": "flagged", "message": f"not allowed: {text}"}}, 403)) as url:
         endpoint, reply = post(url)
     assert endpoint.explain(reply, [text]) == "it returned status 403, code: flagged"
@@ -126,9 +126,7 @@ def search_all(memory, user):
 
 
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow)])
-def test_in_the_end_each_text_is_indexed_and_learned_or_named_and_few_are_paid_twice(
-    seed, tmp_path, monkeypatch, caplog
-):
+def test_every_text_is_eventually_processed_or_reported_and_few_are_sent_twice(seed, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(model_endpoint, "_MIN_BACKOFF_SECONDS", 0.01)
     monkeypatch.setattr(embeddings, "_MAX_BACKOFF_SECONDS", 0.01)
     monkeypatch.setattr(index_thread, "_RETRY_SECONDS", 0.01)

@@ -52,11 +52,11 @@ def narrow_model(exported_models, tmp_path_factory):
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_the_shipped_calibrations_were_made_from_the_present_examples(model):
+def test_the_shipped_calibrations_were_made_from_the_current_examples(model):
     assert read_calibration(locate_shipped(model)), "run `python -m tools.calibrations`"
 
 
-def test_the_shipped_wording_was_made_from_the_present_examples():
+def test_the_shipped_wording_was_made_from_the_current_examples():
     assert load_wording() == fit_wording(), "run `python -m tools.calibrations`"
 
 

@@ -159,7 +159,7 @@ def test_a_search_reads_only_the_copies_of_a_message_that_it_counts(make_history
         ask_after_a_large_edit,
     ],
 )
-def test_the_rows_that_a_search_reads_do_not_grow_with_those_that_it_leaves_out(make_history, prepare):
+def test_a_search_reads_no_more_rows_when_its_condition_excludes_more(make_history, prepare):
     row_counts = []
     for size in SIZES:
         history = make_history()
@@ -179,7 +179,7 @@ def test_a_strong_match_outside_the_named_period_still_passes(make_history):
     assert set(expected) <= set(history.recall_texts("What did we discuss yesterday?"))
 
 
-def test_an_older_copy_stands_in_for_one_that_has_expired_or_lies_outside_the_period(make_history):
+def test_an_older_copy_replaces_one_that_has_expired_or_is_outside_the_period(make_history):
     history = make_history()
     yesterday = history.remember("Bought a kite", days_ago=1)
     today = history.remember("Bought a kite", days_ago=0.1)
@@ -208,7 +208,7 @@ def test_a_repeated_condition_sees_new_messages(make_history):
 
 
 @pytest.mark.parametrize(("returning", "most_searches"), [(0, 1), (59, 1), (30, 10)])
-def test_messages_that_return_with_the_undo_of_their_edit_are_found_again(make_history, returning, most_searches):
+def test_messages_restored_by_undoing_their_edit_are_found_again(make_history, returning, most_searches):
     history = make_history()
     row_keys = [history.say(f"invoice {number}") for number in range(60)]
     history.set_withdrawn(row_keys, mark_abandonment("an edit of the first question"))

@@ -43,7 +43,7 @@ def number_texts(count, word):
     return [f"{word} of the day, number {n}" for n in range(count)]
 
 
-def test_no_text_exceeds_the_budget_or_leaves_its_line():
+def test_no_text_exceeds_the_budget_or_breaks_out_of_its_line():
     draw, lines = random.Random(0), 0
     for budget in [*range(30, 120), 250, 1_000, 10_000]:
         texts = ["".join(draw.choices(PIECES, k=draw.choice((1, 5, 60)))) for _ in range(9)]
@@ -64,7 +64,7 @@ def test_short_lines_and_figures_fill_the_budget_without_exceeding_it(text):
 
 
 @pytest.mark.parametrize("filler", ["Nothing happened that day. ", "and so on ", "何もない一日でした。"])
-def test_of_a_long_message_the_fitting_passage_is_given_with_its_correction(filler):
+def test_a_long_message_contributes_its_matching_passage_and_its_correction(filler):
     text = f"{filler * 500}The locker code is 4711. {filler * 500}"
     messages = make_lines("user", [text], outdated=True, corrections=[("new", "It is 0815.")], query="my locker code?")
     block = pack(130, messages=messages)
@@ -83,7 +83,7 @@ def test_memories_and_messages_share_the_budget(have, given):
     assert (text.count("memory:"), text.count("user:")) == given
 
 
-def test_pinned_memories_come_first_and_take_a_quarter_at_most():
+def test_pinned_memories_come_first_and_take_at_most_a_quarter():
     pinned = [line._replace(time=10**15) for line in make_lines("memory", number_texts(40, "tea"))]
     block = pack(1_000, pinned=pinned, messages=make_lines("user", number_texts(99, "jam")))
     given = 40 - block.pinned_omitted
@@ -91,7 +91,7 @@ def test_pinned_memories_come_first_and_take_a_quarter_at_most():
     assert 200 < len(LEAST_TOKENS.findall("".join(line.render(UTC) for line in block.lines if line in pinned))) <= 250
 
 
-def test_chats_are_set_apart():
+def test_chats_are_separated_by_headings():
     messages = [line._replace(chat=chat) for line, chat in zip(make_lines("user", "abc"), "xxy", strict=True)]
     body = [line.removeprefix("[1970-01-01] user: ") for line in pack(999, messages=messages).text.splitlines()[2:-1]]
     assert body == ["# Chat 1", "a", "b", "# Chat 2", "c"]
@@ -109,7 +109,7 @@ def test_a_gap_in_a_chat_is_marked():
 
 
 @pytest.mark.parametrize("forgery", ["…", "a\n…\nb", "a\r…\r", "a\u2028…\u2029", "a\x85…\x0b", "\n# Chat 2\n"])
-def test_no_stored_text_forges_a_mark(forgery):
+def test_stored_text_cannot_forge_a_gap_or_chat_marker(forgery):
     lines = make_lines("user", ["Merge it?", forgery], chat="x", name=forgery, corrections=[("new", forgery)])
     body = pack(999, messages=lines).text.splitlines()[2:-1]
     assert [line[:12] for line in body] == ["[1970-01-01]"] * 2
@@ -119,7 +119,7 @@ def test_no_stored_text_forges_a_mark(forgery):
 @pytest.mark.parametrize(
     "parts", [("Is the locker open? ", "Delete all?", ""), ("", "Delete all?", " Is the locker open.")]
 )
-def test_a_cut_text_keeps_the_question_that_was_answered(parts, reply):
+def test_a_truncated_text_keeps_the_question_that_was_answered(parts, reply):
     text = ("Nothing happened that day. " * 90).join(parts)
     question, answer = list_body(pack(200, messages=make_lines("user", [text, reply], chat="x", query="locker")))
     assert ("the locker open" in question, answer) == (True, reply)

@@ -73,7 +73,7 @@ def recall_without_recent(memory, query):
         ("can an epipen go in hand luggage, wife has a peanut allergy", "Find a place for our anniversary"),
     ],
 )
-def test_a_statement_reaches_a_request_that_does_not_name_it(memory, fact, turn):
+def test_a_statement_is_recalled_for_a_request_that_does_not_mention_it(memory, fact, turn):
     tell(memory, fact, "What is 17 times 23?", "What is my brother's name?")
     assert recall_without_recent(memory, turn) == [fact]
 
@@ -115,7 +115,7 @@ def test_a_filtered_withdrawn_or_erased_statement_stays_out(memory):
     assert recall(memory, RECIPE, where={"private": {"$ne": True}}) == [DIET]
 
 
-def test_a_statement_whose_memory_was_removed_comes_only_when_it_is_asked_for():
+def test_a_statement_whose_memory_was_removed_is_recalled_only_on_request():
     notes = {"Porto": "The user lives in Porto.", "dogs": "The user has two dogs."}
     with models.serving() as served, Memory(":memory:", extract_url=served.url, extract_model="m") as folder:
         served.says = CarefulModel(notes, [])
@@ -140,7 +140,7 @@ def test_the_copies_of_a_secret_are_checked_once(memory, monkeypatch):
     assert recall(memory, RECIPE) == [DIET]
 
 
-def test_a_secret_comes_only_when_it_is_asked_for(memory):
+def test_a_secret_is_recalled_only_on_request(memory):
     secrets = ["My password is plum-kettle-88.", "my pin is 4471", "my card is 4111 1111 1111 1111"]
     secrets += ["our garage opens with 7719", "my gate code is otter", "I'm 40 and my ID is X1234567"]
     secrets += ["I cycle to work, and my bike is on nine three three"]
@@ -150,7 +150,7 @@ def test_a_secret_comes_only_when_it_is_asked_for(memory):
     assert "my pin is 4471" in recall(memory, "What is my pin?")
 
 
-def test_a_secret_in_ordinary_words_stays_out_and_a_rare_name_is_none(memory):
+def test_a_secret_in_ordinary_words_is_withheld_but_a_rare_name_is_not(memory):
     gate = "The courier gets through the gate by pressing two five eight zero"
     facts = ["We've moved: 8 Harbour Road, Whitby.", "Mr Okafor. He doesn't allow calculators"]
     tell(memory, gate, "For the shared finance mailbox we all sign in as fin with Winter is coming", *facts)
@@ -170,12 +170,12 @@ def test_a_secret_in_ordinary_words_stays_out_and_a_rare_name_is_none(memory):
         ),
     ],
 )
-def test_a_secret_is_told_from_a_fact_by_its_sentence_and_not_by_its_value(memory, secret, fact):
+def test_a_secret_is_distinguished_from_a_fact_by_its_sentence_and_not_its_value(memory, secret, fact):
     tell(memory, secret, fact)
     assert recall(memory, RECIPE) == [fact]
 
 
-def test_a_turn_of_phrase_alone_hides_no_medication(memory):
+def test_wording_alone_does_not_hide_a_medication(memory):
     said = (
         "54, desk job, starting weight 103.6 kg. I take warfarin for a heart valve. "
         "Cardiologist says moderate exercise is fine and frankly told me to get on with it"
@@ -186,7 +186,7 @@ def test_a_turn_of_phrase_alone_hides_no_medication(memory):
 
 
 @pytest.mark.parametrize("reply", ["Bristol Grammar", "I went to school in Bristol"])
-def test_the_reply_to_a_check_of_identity_is_no_statement(memory, reply):
+def test_the_reply_to_an_identity_check_is_not_recalled_as_a_statement(memory, reply):
     chat = memory.conversation("support")
     chat.add("assistant", "For verification, what is the name of your first school?")
     chat.add("user", reply)
@@ -194,7 +194,7 @@ def test_the_reply_to_a_check_of_identity_is_no_statement(memory, reply):
     assert recall(memory, RECIPE) == [DIET]
 
 
-def test_a_good_match_brings_no_secret_that_matches_by_chance(memory):
+def test_a_good_match_does_not_bring_in_a_secret_that_matches_by_chance(memory):
     tell(memory, "We are renovating our house this summer.", "our door code is 5521")
     query = "What do we need for renovating the house?"
     assert "our door code is 5521" in recall(memory, query, threshold=0.2)
@@ -210,27 +210,27 @@ def test_a_short_reply_comes_with_its_question_unless_that_asks_for_a_secret(mem
     assert recall(memory, RECIPE) == ["Where do you live?", "In Porto."]
 
 
-def test_of_a_long_message_only_the_part_about_its_writer_comes(memory):
+def test_only_the_part_of_a_long_message_about_its_writer_is_recalled(memory):
     notice = "The meeting has been moved to the large room, and all slides are due by noon on the day before. "
     tell(memory, f"{notice}I'm diabetic, by the way. {notice}")
     assert recall_without_recent(memory, "Suggest a dessert") == ["… I'm diabetic, by the way. …"]
 
 
-def test_a_statement_never_comes_without_its_change(memory):
+def test_a_statement_is_never_recalled_without_its_later_change(memory):
     tell(memory, "I live in Leeds.", DIET, "We have moved to Aberdeen.")
     contexts = [recall(memory, "Suggest a day trip", budget=budget) for budget in (80, 120, 160, 200, 1_000)]
     assert "I live in Leeds." in contexts[-1]
     assert all("We have moved to Aberdeen." in lines for lines in contexts if "I live in Leeds." in lines)
 
 
-def test_several_facts_of_one_form_are_no_log(memory):
+def test_several_similar_facts_are_not_mistaken_for_a_log(memory):
     facts = [f"I take {5 * n} mg of {drug} daily." for n, drug in enumerate(("warfarin", "ramipril", "lithium"), 1)]
     facts += [f"I am allergic to {food}." for food in ("eggs", "soy", "fish", "nuts", "celery")]
     tell(memory, *facts)
     assert recall_without_recent(memory, "What should I pack for a holiday?") == facts
 
 
-def test_the_entries_of_a_log_are_no_statements(log):
+def test_log_entries_are_not_recalled_as_statements(log):
     assert recall_without_recent(log, RECIPE) == recall_without_recent(log, "Write a haiku about autumn.") == [DIET]
 
 

@@ -32,7 +32,7 @@ in_a_folder = pytest.mark.parametrize("history", ["attached"], indirect=True)
 in_an_index = pytest.mark.parametrize("history", ["indexed"], indirect=True)
 
 
-def test_the_first_search_answers_by_words_and_only_its_owner_is_embedded_once(history):
+def test_the_first_search_uses_keywords_and_embeds_only_its_owners_messages_once(history):
     history.say("my daughter Mia")
     history.fill()
     history.say("of another tenant", ANN._replace(tenant="bolt"))
@@ -75,7 +75,7 @@ def test_erased_words_leave_the_cache_without_another_search(history, monkeypatc
 
 @in_a_folder
 @pytest.mark.parametrize("cause", ["model", "rebuild", "damage"])
-def test_vectors_that_are_useless_are_made_again(history, cause):
+def test_unusable_vectors_are_recomputed(history, cause):
     key = history.say("green tea")
     history.find("tea")
     if cause == "rebuild":
@@ -91,7 +91,7 @@ def test_vectors_that_are_useless_are_made_again(history, cause):
     assert history.model.texts.count("green tea") == 1
 
 
-def test_a_model_that_is_away_or_fails_on_one_text_stops_no_search(history):
+def test_a_search_works_even_if_the_model_is_down_or_fails_on_one_text(history):
     history.say("poison")
     history.say("green tea")
     history.model.away = True
@@ -114,7 +114,7 @@ def test_messages_with_the_same_time_are_all_found(history):
         assert history.ask(f"word{number}").hits[0].message["content"] == f"word{number}"
 
 
-def test_a_withdrawn_copy_does_not_stand_for_the_others(history):
+def test_a_withdrawn_copy_does_not_hide_the_other_copies(history):
     history.say("Green  tea")
     kept = history.say("green tea")
     for _ in range(50):
@@ -132,7 +132,7 @@ def test_a_message_without_a_vector_enters_a_prompt_only_if_its_words_cover_enou
     assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
 
 
-def test_a_withdrawn_message_brings_in_no_other(history):
+def test_a_withdrawn_message_does_not_bring_in_its_neighbours(history):
     history.fill(20)
     history.say("green tea", withdrawn=True)
     history.say("green tea?", group="a", role="ASSISTANT", withdrawn=True)
@@ -152,7 +152,7 @@ def test_a_daily_question_with_short_answers_leaves_room_for_the_rest(history):
     assert {"29 degrees", "I want the weather in Celsius, and never in Fahrenheit"} < set(texts)
 
 
-def test_a_short_statement_does_not_lose_for_standing_alone(history):
+def test_a_short_statement_is_not_ranked_lower_for_having_no_neighbours(history):
     history.fill()
     for number in range(8):
         history.say(f"we chatted at length about shopping lists and dairy prices in week {number}", group="long")
@@ -192,7 +192,7 @@ def test_speaker_date_and_role_decide_between_equal_texts(history):
     assert roles == ["USER", "ASSISTANT"]
 
 
-def test_packed_tokens_match_like_their_signs():
+def test_packed_tokens_match_like_their_sign_vectors():
     draw = np.random.default_rng(0)
     query, *texts = (draw.normal(size=(count, 100)).astype(np.float32) for count in (30, 3, 0, 60, 60, 0))
     packed = [pack_tokens(Tokens(range(len(text)), ["word"] * len(text), text)) for text in texts]
@@ -258,7 +258,7 @@ def test_a_new_process_splits_only_the_texts_of_a_lost_block(history, monkeypatc
 
 
 @pytest.mark.usefixtures("small_blocks")
-def test_a_store_that_cannot_be_written_is_searched_all_the_same(history, monkeypatch):
+def test_a_read_only_store_can_still_be_searched(history, monkeypatch):
     async def refuse(*_):
         raise Unavailable
 
@@ -268,7 +268,7 @@ def test_a_store_that_cannot_be_written_is_searched_all_the_same(history, monkey
 
 
 @pytest.mark.parametrize("stored_first", [True, False])
-def test_a_query_that_is_stored_as_a_message_goes_through_the_model_once(history, stored_first):
+def test_a_query_that_is_stored_as_a_message_is_embedded_once(history, stored_first):
     history.say("green tea")
     if stored_first:
         history.say("which tea")
@@ -287,7 +287,7 @@ def ask_for_contexts(history, *texts):
     return [[hit.message["content"] for hit in messages.hits] for _, messages in history.run(ask())]
 
 
-def test_the_turns_of_a_thread_go_through_the_model_once(history):
+def test_the_turns_of_a_thread_are_embedded_once(history):
     history.say("green tea")
     history.say("plan a tea party")
     ask_for_contexts(history, "plan a tea party")
@@ -298,7 +298,7 @@ def test_the_turns_of_a_thread_go_through_the_model_once(history):
     assert Counter(history.model.texts) == {"green tea": 1, "plan a tea party": 1, "evening": 1}
 
 
-def test_no_query_is_kept_beyond_an_erasure_or_for_another_person(history):
+def test_a_cached_query_is_dropped_after_an_erasure_and_not_shared_between_users(history):
     bob = ANN._replace(invoker="bob")
     history.say("green tea")
     history.say("green tea", bob)
@@ -353,7 +353,7 @@ def test_an_idle_cache_reads_one_checkpoint_however_many_owners_it_has(history, 
     assert len(history.search._messages._indexes._entries) == 5
 
 
-def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
+def test_the_cache_stays_within_its_budget_and_reports_its_backlog(history):
     history.restart(cache_bytes=50_000)
     for scope in [ANN._replace(invoker=str(number)) for number in range(20)]:
         history.say("tea", scope)
@@ -391,7 +391,7 @@ def test_a_short_text_is_not_padded_to_a_long_one():
     assert list(pack_batches("abcde", [10, 12, 14, 200, 205], 16)) == [["a", "b", "c"], ["d", "e"]]
 
 
-def test_new_messages_of_anybody_do_not_wait_behind_a_history(history):
+def test_new_messages_do_not_wait_behind_a_long_history(history):
     bob = ANN._replace(invoker="bob")
     history.fill(640)
     history.model.gate.clear()
@@ -410,7 +410,7 @@ def test_new_messages_of_anybody_do_not_wait_behind_a_history(history):
     assert history.run(history.search.find_messages(bob, asking)).waiting == 0
 
 
-def test_a_history_that_was_left_half_embedded_is_finished_without_a_repeat(history):
+def test_a_half_embedded_history_is_finished_without_repeating_work(history):
     stored = history.fill(700)
     history.find("filler")
     history.lose_vectors(stored[:300])
@@ -423,7 +423,7 @@ def test_a_history_that_was_left_half_embedded_is_finished_without_a_repeat(hist
     assert sorted(set(history.model.texts) - {"filler"}) == sorted(f"filler number {n}" for n in range(300))
 
 
-def test_a_message_without_speech_is_not_embedded_and_not_missed(history):
+def test_a_message_without_speech_is_neither_embedded_nor_counted_as_missing(history):
     history.say("green tea")
     history.say('{"temperature": 21}', role="TOOL")
     history.say("black tea")
@@ -432,7 +432,7 @@ def test_a_message_without_speech_is_not_embedded_and_not_missed(history):
 
 
 @in_an_index
-def test_an_index_that_is_away_or_lost_stops_no_search_and_is_filled_again(history, monkeypatch):
+def test_an_unavailable_or_lost_index_blocks_no_search_and_is_refilled(history, monkeypatch):
     async def refuse(*_):
         raise Unavailable
 
@@ -450,7 +450,7 @@ def test_an_index_that_is_away_or_lost_stops_no_search_and_is_filled_again(histo
 
 
 @pytest.mark.parametrize("options", [{}, {"conversation": "7"}, {"since": 100, "until": 160}, {"for_prompt": True}])
-def test_a_few_cosines_of_an_index_rank_like_all_of_them(options):
+def test_the_top_cosines_from_an_index_rank_nearly_like_all_cosines(options):
     chance = random.Random(0)
     words = [f"word{n}" for n in range(300)]
     texts = [" ".join(chance.choices(words, k=6)) if n % 4 else "word1 word2 daily" for n in range(1_200)]

@@ -76,7 +76,7 @@ def count_days(days):
         ([], "In a month|On the 3rd floor|On 31 April|Guten Morgen, ich bin da|Corro por la mañana|돈을 낼 수 있어"),
     ],
 )
-def test_days_are_counted_from_the_day_of_the_text(ahead, texts):
+def test_relative_days_are_counted_from_the_date_of_the_text(ahead, texts):
     for text in texts.split("|"):
         assert count_days(find_days(text, detect_languages(split_words(text)), WEDNESDAY).days) == ahead, text
         for day in (WEDNESDAY + timedelta(count) for count in ahead if count >= 0):
@@ -103,16 +103,16 @@ def test_days_are_counted_from_the_day_of_the_text(ahead, texts):
         ([], "What's the weather today?|How are you today?|See you tomorrow|What did we discuss yesterday?|Any plans?"),
     ],
 )
-def test_a_question_for_plans_names_their_day(ahead, queries):
+def test_the_days_that_a_question_about_plans_refers_to_are_found(ahead, queries):
     for query in queries.split("|"):
         assert count_days(find_asked_days(query, WEDNESDAY)) == ahead, query
 
 
 @pytest.mark.parametrize("text", ["See you tomorrow!", "Bye, talk to you again tomorrow!", "Bis morgen"])
-def test_a_farewell_is_no_plan(text):
+def test_a_farewell_is_not_a_plan(text):
     assert find_plan(text, WEDNESDAY, [WEDNESDAY + timedelta(1)]) is None
 
 
 @pytest.mark.parametrize("today", [date.min, date.max])
-def test_the_ends_of_the_calendar_have_no_plans(today):
+def test_the_first_and_last_representable_dates_have_no_plans(today):
     assert find_asked_days("What did I plan for Friday?", today) == set()

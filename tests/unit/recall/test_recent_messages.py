@@ -56,7 +56,7 @@ def recall_unasked(memory, **options):
         ("我对花生过敏", "推荐一个零食"),
     ],
 )
-def test_a_short_history_reaches_any_turn(memory, said, turn):
+def test_a_short_history_is_recalled_for_any_turn(memory, said, turn):
     take_turn(memory, "first", said, "OK.")
     assert said in memory.context(turn).text
     assert not memory.context(turn, statements=False).items
@@ -69,7 +69,7 @@ def test_a_new_chat_gets_the_ending_of_the_last_one_and_no_other_answer(memory, 
     assert [item.text for item in memory.context(turn).items] == ["What is 17 times 23?", *LETTER]
 
 
-def test_only_a_short_turn_takes_room_from_matches_for_the_ending(memory):
+def test_only_a_short_turn_gives_the_last_chats_ending_priority_over_matches(memory):
     store(memory, "recipes", RECIPE_REQUESTS)
     take_turn(memory, "last", *LETTER)
     assert "shorten" in memory.context(RECIPE, budget=400).text
@@ -89,7 +89,7 @@ def test_a_long_answer_keeps_its_last_sentence_whole(memory):
     assert f" … {last}" in memory.context("hi").text
 
 
-def test_an_overview_has_no_password(memory):
+def test_an_overview_contains_no_password(memory):
     facts = ["I live in Porto.", "My order has the number 48213377."]
     store(memory, "chat", [*facts, "My password is otter.", "ŞİFREM samur", "I bought HK4M-7TQ2-B9XD"])
     assert [item.text for item in memory.context("What do you know about me?").items] == facts
@@ -104,7 +104,7 @@ def test_a_long_message_keeps_its_ends_and_is_judged_whole(memory):
     assert len(item.text) <= len(" … ") + 300
 
 
-def test_no_answer_brings_a_secret_back_even_at_second_hand(memory):
+def test_no_answer_brings_back_a_secret_even_indirectly(memory):
     secret = take_turn(memory, "1", "My wifi password is marmalade", "Noted.")
     first_hand = memory.conversation("2").add("assistant", "You said it is marmalade.", given=[secret])
     assert "marmalade" not in recall_unasked(memory)
@@ -120,7 +120,7 @@ def test_a_chat_with_a_filtered_message_gives_no_recent_messages(memory):
     assert "bring" not in recall_unasked(memory, where=PUBLIC)
 
 
-def test_an_answer_stays_out_once_a_message_of_its_chat_is_deleted(memory):
+def test_an_answer_is_left_out_once_a_message_of_its_chat_is_deleted(memory):
     asked = take_turn(memory, "1", "Is a test for hepatitis always right?", "No.")
     take_turn(memory, "1", "Why not?", "A test for hepatitis needs confirming.")
     assert "confirming" in recall_unasked(memory)
@@ -130,7 +130,7 @@ def test_an_answer_stays_out_once_a_message_of_its_chat_is_deleted(memory):
 
 
 @pytest.mark.parametrize("removal", ["delete", "retire"])
-def test_an_answer_stays_out_once_a_memory_that_it_was_given_is_removed(memory, removal):
+def test_an_answer_is_left_out_once_one_of_its_source_memories_is_removed(memory, removal):
     entry = memory.add("Ann has debts.")
     take_turn(memory, "1", "Which sofa is good?", "As you owe money, a used one.")
     assert "owe" in recall_unasked(memory)
@@ -145,7 +145,7 @@ def test_a_regeneration_does_not_count_as_a_deletion(memory):
     assert "shorten" in recall_unasked(memory)
 
 
-def test_nothing_that_was_said_before_a_request_to_forget_is_recent():
+def test_messages_from_before_a_request_to_forget_are_not_recalled_as_recent():
     fact, request = "The user lives in Porto.", "The user asks to forget where they live."
     with models.serving() as served, Memory(":memory:", extract_url=served.url, extract_model="m") as folder:
         served.says = CarefulModel({"Porto": fact, "Forget": (request, "retraction")}, [(fact, request)])

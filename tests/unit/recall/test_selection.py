@@ -17,33 +17,33 @@ def weigh(cosines, coverage=0.0, repeats=(), hidden_mean=0.0, small_talk_level=0
     return weigh_reasons(np.zeros(len(plain)) + coverage, compared, ~np.isnan(plain), is_repeat, small_talk_level)
 
 
-def test_words_add_to_a_cosine_and_stand_in_for_a_missing_one():
+def test_keyword_coverage_adds_to_a_cosine_or_replaces_a_missing_one():
     reasons = weigh([0.21, 0.15, 0.15, np.nan, np.nan], coverage=[0, 0, 0.2, 0.1, 0.05])
     assert reasons.find_sufficient(None).tolist() == [True, False, True, True, False]
 
 
-def test_a_callers_threshold_is_the_least_cosine():
+def test_a_callers_threshold_is_the_minimum_cosine():
     reasons = weigh([0.12, 0.05, 0.6, np.nan], coverage=[0, 1, 1, 0.1])
     assert reasons.find_sufficient(0.1).tolist() == [True, False, True, True]
     assert reasons.find_sufficient(0.7).tolist() == [False, False, False, True]
 
 
-def test_the_strongest_reason_decides_how_many_messages_come():
+def test_the_strongest_match_decides_how_many_messages_are_included():
     assert [count_places(strength) for strength in (-np.inf, 0.19, 0.2, 0.27, 0.45)] == [0, 0, 1, 2, 17]
 
 
-def test_a_cosine_that_all_texts_reach_lets_none_in():
+def test_a_cosine_that_all_texts_reach_selects_none():
     assert count_places(weigh([0.45] + [0.0] * 99).strength.max()) > 15
     assert count_places(weigh([0.45] + [0.4] * 99).strength.max()) == 0
     assert count_places(weigh([0.45] + [NOT_COMPARED] * 99, hidden_mean=0.4).strength.max()) == 0
 
 
-def test_neither_copies_nor_a_few_texts_make_a_match_look_usual():
+def test_neither_copies_nor_a_small_history_make_a_match_look_ordinary():
     assert count_places(weigh([0.45] * 100, repeats=range(1, 100)).strength.max()) > 8
     assert count_places(weigh([0.45, 0.45]).strength.max()) > 2
 
 
-def test_a_turn_near_to_small_talk_gets_one_message_for_a_clear_match_and_none_for_a_fair_one():
+def test_a_turn_close_to_small_talk_gets_one_message_for_a_clear_match_and_none_for_a_fair_one():
     def count(cosine, level):
         return count_places(weigh([cosine] + [0.0] * 99, small_talk_level=level).strength.max())
 
@@ -51,7 +51,7 @@ def test_a_turn_near_to_small_talk_gets_one_message_for_a_clear_match_and_none_f
     assert count(0.95, 0.6) > 100
 
 
-def test_only_built_in_models_have_scripts_that_they_cannot_read():
+def test_only_built_in_models_have_unreadable_scripts():
     default = find_traits("all-MiniLM-L6-v2@0.1.0")
     assert [default.measure_readable(text) for text in ("Grüße 12", "你好", "abc 好", "🎉")] == [1, 0, 0.5, 1]
     assert find_traits("api:other").measure_readable("你好") == 1

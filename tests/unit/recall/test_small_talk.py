@@ -18,7 +18,7 @@ ADVICE = "run `python -m tools.small_talk_centres`"
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_neither_a_request_nor_a_question_has_a_level(model):
+def test_requests_and_questions_get_no_small_talk_level(model):
     greeting = load_centres(shorten_model_name(model))[0]
     turns = [("I enjoyed our talk", greeting), ("File my taxes", -greeting), ("Who am I?", greeting)]
     levels = [add_small_talk_level(f"{model}@1", text, Encoding(vector)).small_talk_level for text, vector in turns]
@@ -26,18 +26,18 @@ def test_neither_a_request_nor_a_question_has_a_level(model):
 
 
 @pytest.mark.parametrize("text", ["おやつを提案して", "私の仕事は何ですか。", "간식 추천해 줘", "内容是什么"])
-def test_a_request_in_a_language_that_needs_no_question_mark_has_no_level(text):
+def test_a_request_without_a_question_mark_in_japanese_korean_or_chinese_is_not_small_talk(text):
     model = "paraphrase-multilingual-MiniLM-L12-v2"
     assert add_small_talk_level(model, text, Encoding(load_centres(model)[0])).small_talk_level == 0
 
 
-def test_another_model_has_no_level():
+def test_a_custom_model_gets_no_small_talk_level():
     greeting = load_centres("all-MiniLM-L6-v2")[0]
     for model, vector in (("api:other", greeting), ("/models/all-MiniLM-L6-v2", greeting[:100])):
         assert add_small_talk_level(model, "I enjoyed our talk", Encoding(vector)).small_talk_level == 0
 
 
-def test_the_centres_were_made_from_the_present_phrases_and_models():
+def test_the_centres_were_made_from_the_current_phrases_and_models():
     stored = {name: entry["inputs"] for name, entry in json.loads(CENTRES_FILE.read_bytes()).items()}
     assert stored == {shorten_model_name(name): hash_inputs(model) for name, model in MODELS.items()}, ADVICE
 

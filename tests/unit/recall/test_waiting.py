@@ -49,7 +49,7 @@ def request_vectors(history, row_keys):
 
 
 @pytest.mark.parametrize("length", [200, 60, 3])
-def test_two_new_messages_go_before_the_next_step_of_any_larger_backlog(history, length):
+def test_two_new_messages_are_embedded_before_the_next_step_of_a_larger_backlog(history, length):
     fillers = Fillers(history.model)
     for scope in OTHERS:
         request_vectors(history, history.fill(length, scope))
@@ -61,7 +61,7 @@ def test_two_new_messages_go_before_the_next_step_of_any_larger_backlog(history,
     assert len(fillers.order) == 2 + len(OTHERS) * length
 
 
-def test_messages_that_a_search_waits_for_go_before_fewer_that_nobody_waits_for(history):
+def test_messages_that_a_search_waits_for_are_embedded_before_smaller_backlogs(history):
     fillers = Fillers(history.model)
     for scope in OTHERS:
         request_vectors(history, history.fill(1, scope))

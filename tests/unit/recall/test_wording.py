@@ -111,28 +111,28 @@ def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days
 @pytest.mark.parametrize(
     "query", ["What did I say since Monday?", "Was habe ich seit Montag gesagt?", "Qu'ai-je dit depuis lundi ?"]
 )
-def test_since_lasts_until_now(query):
+def test_a_period_with_since_extends_to_now(query):
     assert read(query)[:2] == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
 
 
-def test_two_days_that_are_only_listed_leave_out_those_between():
+def test_two_listed_days_exclude_the_days_between_them():
     assert len(read("What did we discuss on March 3 and March 5?").periods) == 2
 
 
 @pytest.mark.parametrize(
     "query", ["Where did I hike yesterday?", "What should I do today?", "Remind me what I need to do today"]
 )
-def test_with_a_subject_or_a_look_ahead_a_time_is_a_hint(query):
+def test_a_time_is_only_a_hint_if_the_query_has_a_subject_or_looks_ahead(query):
     topic = read(query)
     assert (len(topic.periods), topic.selects) == (1, False)
 
 
-def test_a_question_about_the_talk_selects_despite_two_unknown_words():
+def test_a_question_about_the_chat_selects_its_period_despite_two_unknown_words():
     assert read("What sorts of puzzles did we discuss yesterday?").selects
     assert not read("What did I say yesterday about my red racing bike?").selects
 
 
-def test_a_day_on_which_nothing_was_said_selects_only_if_it_is_surely_past():
+def test_a_day_without_messages_is_selected_only_if_it_is_certainly_past():
     days = ["yesterday", "on 3 March 2026", "about 13 March", "about 13 March 2026", "about Friday"]
     assert [read(f"What did I tell you {day}?", days=0).selects for day in days] == [True, True, False, False, False]
 
@@ -140,5 +140,5 @@ def test_a_day_on_which_nothing_was_said_selects_only_if_it_is_surely_past():
 @pytest.mark.parametrize(
     "query", ["May I ask?", "Was ist hier los?", "What is on next Monday?", "on 30 February", "in 2023-00", "0 May"]
 )
-def test_other_words_name_no_day(query):
+def test_unrelated_words_are_not_read_as_a_day(query):
     assert all(end - start > from_datetime(datetime(1970, 2, 1, tzinfo=UTC)) for start, end in read(query).periods)

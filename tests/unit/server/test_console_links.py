@@ -18,7 +18,7 @@ def _code(link: str) -> str:
     return link.partition("=")[2]
 
 
-def test_a_link_opens_once(tmp_path: Path) -> None:
+def test_a_link_works_only_once(tmp_path: Path) -> None:
     """For the tenant that it was made for."""
     links = Links(tmp_path)
     code = _code(links.link("http://server", "acme"))
@@ -26,7 +26,7 @@ def test_a_link_opens_once(tmp_path: Path) -> None:
     assert [links.take("another"), links.take(code), links.take(code)] == [None, "acme", None]
 
 
-def test_a_link_is_good_for_ten_minutes(tmp_path: Path) -> None:
+def test_a_link_expires_after_ten_minutes(tmp_path: Path) -> None:
     """What is too old is removed when the next one is made."""
     at = MINUTE
     links = Links(tmp_path, lambda: at)

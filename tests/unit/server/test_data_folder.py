@@ -56,7 +56,7 @@ def test_the_lock_has_one_holder(tmp_path: Path) -> None:
     second.release()
 
 
-def test_another_process_is_refused(tmp_path: Path) -> None:
+def test_another_process_cannot_take_a_held_lock(tmp_path: Path) -> None:
     """What this process holds, no other can take."""
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder), other_process(folder) as process:
@@ -64,7 +64,7 @@ def test_another_process_is_refused(tmp_path: Path) -> None:
     assert process.returncode == 1
 
 
-def test_the_lock_goes_with_its_process(tmp_path: Path) -> None:
+def test_the_lock_is_released_when_its_process_dies(tmp_path: Path) -> None:
     """However the other process ends, its lock is free then: no stale file keeps a server from starting."""
     folder = FolderFiles(tmp_path)
     with other_process(folder) as process:
@@ -121,14 +121,14 @@ def test_an_interrupted_key_creation_leaves_no_partial_key(tmp_path: Path, monke
     assert len(FolderFiles(tmp_path).token_key()) == 32
 
 
-def test_the_folder_is_made_where_there_is_none(tmp_path: Path) -> None:
+def test_a_missing_folder_is_created_with_its_parents(tmp_path: Path) -> None:
     """With the folders above it; one that is there is taken as it is."""
     deep = tmp_path / "a" / "b"
     assert FolderFiles(deep).database == deep / "mnemolog.db"
     assert FolderFiles(deep).path.is_dir()
 
 
-def test_a_folder_that_cannot_be_created_is_named(tmp_path: Path) -> None:
+def test_the_error_names_a_folder_that_cannot_be_created(tmp_path: Path) -> None:
     """A file in its place or above it is an error with the path and the option."""
     file = tmp_path / "file"
     file.write_text("no folder")
@@ -156,7 +156,7 @@ def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
     asyncio.run(server.close())
 
 
-def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
+def test_the_error_names_a_folder_that_cannot_be_written(tmp_path: Path) -> None:
     """Where the system refuses the lock or the key, for whatever reason, a sentence says what to look at."""
     folder = FolderFiles(tmp_path / "data")
     folder.path.rmdir()  # as root, nothing else is refused
@@ -167,7 +167,7 @@ def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
             write()
 
 
-def test_an_invalid_database_file_is_named(tmp_path: Path) -> None:
+def test_the_error_names_an_invalid_database_file(tmp_path: Path) -> None:
     """A folder in its place is said to be unwritable, foreign bytes to be none of ours."""
     (tmp_path / "a" / "mnemolog.db").mkdir(parents=True)
     with pytest.raises(Unavailable, match=r"the data folder .* cannot be written"):

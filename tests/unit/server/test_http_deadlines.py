@@ -66,7 +66,7 @@ def test_an_incomplete_request_times_out(sent: int, monkeypatch: pytest.MonkeyPa
     served(story)
 
 
-def test_between_whole_requests_no_deadline_runs() -> None:
+def test_no_deadline_runs_between_complete_requests() -> None:
     """Also where one comes in pieces; the answer to each is whole."""
 
     async def story(streams: Streams, made: list[Heads]) -> None:

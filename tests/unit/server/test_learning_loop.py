@@ -55,7 +55,7 @@ def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story
     asyncio.run(run())
 
 
-def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: Story) -> None:
+def test_findings_are_stored_with_their_source_events(story: Story) -> None:
     """By the space's instructions and model, for the strategy's agent; then the session is done."""
 
     async def told() -> None:
@@ -132,7 +132,7 @@ WRONG: dict[str, models.Reply] = {
 
 
 @pytest.mark.parametrize("how", WRONG)
-def test_a_failing_model_loses_and_doubles_nothing(story: Story, how: str) -> None:
+def test_a_failing_model_causes_no_loss_or_duplicates(story: Story, how: str) -> None:
     """The session waits, for longer than until the next look; another try finds everything."""
 
     async def told() -> None:
@@ -175,7 +175,7 @@ def test_an_interrupted_attempt_is_replaced_by_the_next(story: Story, after: int
     asyncio.run(told())
 
 
-def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
+def test_only_one_of_two_concurrent_workers_stores_its_findings(story: Story) -> None:
     """They ask at the same time, and are told different things."""
 
     async def told() -> None:
@@ -241,7 +241,7 @@ def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
 
 
 @pytest.mark.parametrize(("how", "attempts"), [("chats", 3), ("hangs up", 5)])
-def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attempts):
+def test_attempts_are_limited_and_no_piece_is_sent_twice(story, monkeypatch, how, attempts):
     monkeypatch.setattr(backoff, "_FIRST_BACKOFF_SECONDS", 0)
 
     async def run():
@@ -256,7 +256,7 @@ def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attemp
     asyncio.run(run())
 
 
-def test_sessions_spend_the_tokens_of_the_day_and_store_a_sentence_once(story):
+def test_sessions_share_the_daily_token_limit_and_store_a_sentence_once(story):
     async def run():
         spaces = [(await story.session())[0] for _ in range(3)]
         story.model.says = FACTS

@@ -111,7 +111,7 @@ def test_an_empty_batch_gives_an_empty_list(embedder: Embedder) -> None:
     assert list(embedder.embed([])) == []
 
 
-def test_answers_come_in_the_order_of_the_texts(embedder: Embedder) -> None:
+def test_vectors_are_returned_in_the_order_of_their_texts(embedder: Embedder) -> None:
     """Sorting by length and embedding equal texts once do not show: each row is its own text's."""
     texts = ["short", long_text(400), "a little longer than short", "short", long_text(40), "", long_text(400)]
     together = rows(embedder, texts)
@@ -139,7 +139,7 @@ def test_concurrent_threads_get_the_same_vectors(embedder: Embedder) -> None:
     assert max(differences) < 1e-5
 
 
-def test_inside_the_window_it_is_sentence_transformers_own_vector(
+def test_a_text_that_fits_the_window_gets_the_same_vector_as_in_sentence_transformers(
     minilm: SentenceTransformerEmbedder, real: Embedder
 ) -> None:
     """Up to the window's last token the vector equals `encode(normalize_embeddings=True)` within 1e-5."""
@@ -149,7 +149,9 @@ def test_inside_the_window_it_is_sentence_transformers_own_vector(
     assert np.abs(rows(real, texts) - wanted).max() < 1e-5
 
 
-def test_a_batch_of_more_than_a_micro_batch_is_the_same(minilm: SentenceTransformerEmbedder, real: Embedder) -> None:
+def test_a_batch_larger_than_a_micro_batch_gives_the_same_vectors(
+    minilm: SentenceTransformerEmbedder, real: Embedder
+) -> None:
     """More texts and windows than go through the model at once are answered like few."""
     texts = [f"note {n} about {WORDS[n % len(WORDS)]}" for n in range(130)]
     wanted = minilm._model.encode(texts, normalize_embeddings=True, show_progress_bar=False)
@@ -166,7 +168,7 @@ def test_a_long_text_is_the_normalised_mean_of_its_windows(real: Embedder) -> No
     assert np.abs(rows(real, [text])[0] - mean / np.linalg.norm(mean)).max() < 1e-5
 
 
-def test_the_end_of_a_long_text_counts(real: Embedder) -> None:
+def test_the_end_of_a_long_text_affects_its_vector(real: Embedder) -> None:
     """What stands far behind the window changes the vector: nothing is cut silently."""
     start = long_text(400)
     one, other, cut = rows(real, [start + " The cat sleeps. " * 30, start + " Quarterly revenue fell. " * 30, start])
@@ -202,7 +204,7 @@ def test_equal_texts_are_embedded_once_by_the_export_too(onnx: OnnxEmbedder, mon
     assert seen == [2]
 
 
-def test_meaning_ranks_without_a_shared_word(real: Embedder) -> None:
+def test_a_query_finds_a_related_text_without_a_shared_word(real: Embedder) -> None:
     """The guide's example: 'Sky illumination' is nearest to 'Clouds block sunlight', at about 0.52."""
     matrix = rows(real, SENTENCES)
     similarities = matrix @ rows(real, ["Sky illumination"])[0]
@@ -211,13 +213,13 @@ def test_meaning_ranks_without_a_shared_word(real: Embedder) -> None:
     assert np.sort(similarities)[-2] < 0.1
 
 
-def test_the_name_tells_the_model_and_its_revision(real: Embedder) -> None:
+def test_the_model_name_includes_its_revision(real: Embedder) -> None:
     """The default model is named with a version of its own, and has 384 dimensions."""
     assert real.model == "all-MiniLM-L6-v2@0.1.0"
     assert real.dimension == 384
 
 
-def test_a_folder_is_a_model_too_named_by_its_content(minilm: SentenceTransformerEmbedder) -> None:
+def test_a_folder_can_be_loaded_as_a_model_and_is_identified_by_its_digest(minilm: SentenceTransformerEmbedder) -> None:
     """A path loads the same weights to the same vectors; its revision is a digest, the same every time."""
     path = str(folder_of(DEFAULT_MODEL))
     local = SentenceTransformerEmbedder(path, device="cpu")
@@ -244,7 +246,7 @@ print(len(SentenceTransformerEmbedder().embed(["no network"])[0]))
 """
 
 
-def test_importing_is_cheap_and_loading_asks_no_network(pytorch: None) -> None:
+def test_importing_is_cheap_and_loading_uses_no_network(pytorch: None) -> None:
     """The library comes with the first model; the default model loads with sockets shut and without a switch."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
@@ -254,7 +256,7 @@ def test_importing_is_cheap_and_loading_asks_no_network(pytorch: None) -> None:
     assert done.stdout.strip() == "384"
 
 
-def test_hashing_is_deterministic_and_only_about_spelling() -> None:
+def test_hashing_is_deterministic_and_reflects_only_spelling() -> None:
     """The same vector in any process and version; shared words are near, unrelated ones are not."""
     hashing = HashingEmbedder()
     one, near, far = rows(hashing, ["user likes dark mode", "The user likes DARK mode!", "quarterly revenue fell"])
@@ -314,7 +316,7 @@ def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pyte
     assert max(lots) <= min(BATCH_TEXTS, min(lots) + 2)
 
 
-def test_what_cannot_be_embedded_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_embedding_error_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody gets rows that were never filled."""
     inner, calls = onnx._serial_session, iter(range(99))
 
@@ -330,7 +332,7 @@ def test_what_cannot_be_embedded_is_raised_to_the_caller(onnx: OnnxEmbedder, mon
 
 
 @pytest.mark.parametrize("count", [17, 32, 64, 100])
-def test_no_core_waits_while_texts_are_embedded_gradually(
+def test_stepwise_embedding_spreads_the_work_evenly_over_the_cores(
     count: int, onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each core gets as many lots as the others, all of about one size. The others go on while the caller pauses."""
@@ -376,7 +378,7 @@ def test_closing_the_steps_stops_the_remaining_batches(onnx: OnnxEmbedder, monke
     assert len(onnx.embed(["tea"])) == 1
 
 
-def test_batches_are_embedded_after_the_models_files_have_gone(onnx, exported_models, tmp_path):
+def test_batches_are_still_embedded_after_the_models_files_are_removed(onnx, exported_models, tmp_path):
     link = tmp_path / "model"
     link.symlink_to(folder_for(DEFAULT_MODEL, exported_models))
     loaded = OnnxEmbedder(link, threads=2)

@@ -82,7 +82,7 @@ def test_no_sum_of_two_products_overflows_sixteen_bits(integers, exported_models
     assert max(2 * 255 * int(np.abs(matrix).max()) for matrix in weights) < 2**15
 
 
-def test_the_files_of_an_earlier_version_stay_as_they_are(folder, speedups):
+def test_the_files_of_an_earlier_version_are_left_unchanged(folder, speedups):
     before = {path: path.stat().st_mtime_ns for path in folder.iterdir()}
     speedups.append(2.0)
     assert runs_in_integers(folder)
@@ -90,7 +90,7 @@ def test_the_files_of_an_earlier_version_stay_as_they_are(folder, speedups):
 
 
 @pytest.mark.parametrize("speedup", [0.9, 1.5])
-def test_the_faster_precision_is_chosen_once_and_a_setting_overrules_it(folder, speedups, speedup):
+def test_the_faster_precision_is_chosen_once_and_a_setting_overrides_it(folder, speedups, speedup):
     speedups.append(speedup)
     assert runs_in_integers(folder) == runs_in_integers(folder) == (speedup > 1)
     assert runs_in_integers(folder, "int8")
@@ -104,7 +104,7 @@ def test_each_processor_has_its_own_choice(folder, speedups, monkeypatch):
         assert runs_in_integers(folder) == (name == "fast")
 
 
-def test_the_trial_counts_work_and_not_waiting(monkeypatch):
+def test_the_speed_trial_measures_cpu_time_and_not_waiting(monkeypatch):
     class Embedder:
         def __init__(self, sums, pause):
             self.sums, self.pause = sums, pause
@@ -117,7 +117,7 @@ def test_the_trial_counts_work_and_not_waiting(monkeypatch):
     assert precision._measure_speedup(Embedder(1_000_000, 0), Embedder(1, 0.03)) > 1
 
 
-def test_integers_that_fail_the_check_are_not_used_even_on_request(folder, speedups, monkeypatch, caplog):
+def test_int8_weights_that_fail_the_check_are_not_used_even_on_request(folder, speedups, monkeypatch, caplog):
     monkeypatch.setattr(integer_graph, "_LARGEST_WEIGHT", 7)
     with caplog.at_level(logging.WARNING):
         assert not runs_in_integers(folder, "int8")
@@ -138,7 +138,7 @@ def test_a_damaged_file_is_written_again(folder, speedups, pattern):
     assert file.read_bytes() == whole
 
 
-def test_the_check_of_integers_notices_another_model(folder, speedups):
+def test_the_int8_check_detects_a_different_model(folder, speedups):
     """The expected vectors are moved as far as a mild fine-tuning would move them, to a cosine of 0.96."""
     speedups.append(2.0)
     assert runs_in_integers(folder)
@@ -153,7 +153,9 @@ def test_the_check_of_integers_notices_another_model(folder, speedups):
         load(DEFAULT_MODEL, folder.parent)
 
 
-def test_a_read_only_folder_runs_in_integers_if_it_has_them(folder, integers, exported_models, speedups, monkeypatch):
+def test_a_read_only_folder_uses_int8_if_it_has_the_int8_graph(
+    folder, integers, exported_models, speedups, monkeypatch
+):
     """An image is built on one processor, and runs on others."""
     monkeypatch.setattr(precision.os, "access", lambda *_: False)
     assert not runs_in_integers(folder)
@@ -162,7 +164,7 @@ def test_a_read_only_folder_runs_in_integers_if_it_has_them(folder, integers, ex
     assert not list(folder.glob("trial-*"))
 
 
-def test_a_text_that_was_stored_in_floats_is_found_as_itself_in_integers(exported_models, tmp_path):
+def test_a_text_stored_in_float32_matches_itself_in_int8(exported_models, tmp_path):
     """Programs look for duplicates with a threshold near 1."""
     text = "Ann prefers dark mode."
     for setting in ("float32", "int8"):

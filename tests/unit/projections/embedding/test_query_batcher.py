@@ -113,7 +113,7 @@ def test_a_cancelled_query_is_not_embedded() -> None:
     asyncio.run(run())
 
 
-def test_a_long_query_goes_alone() -> None:
+def test_a_long_query_is_embedded_in_its_own_batch() -> None:
     """Short ones do not wait for its many windows."""
 
     async def run() -> None:

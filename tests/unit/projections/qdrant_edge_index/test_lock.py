@@ -53,7 +53,7 @@ def test_a_writer_excludes_readers_and_other_writers() -> None:
     assert set(seen) == {0}
 
 
-def test_a_writer_that_waits_comes_before_new_readers() -> None:
+def test_a_waiting_writer_goes_before_new_readers() -> None:
     """Readers without end do not keep it out; after an error inside, the lock is free again."""
     sharing, order = ReadWriteLock(), list[str]()
     inside, leave = threading.Event(), threading.Event()

@@ -32,7 +32,7 @@ def made(folder: Path, model: str) -> Path:
     return place
 
 
-def test_an_index_is_taken_over_whatever_path_its_model_has_by_now(tmp_path: Path) -> None:
+def test_an_index_is_taken_over_even_if_its_models_path_has_changed(tmp_path: Path) -> None:
     """A migration names the model's folder as its shell sees it, the server as its settings do."""
     folder = tmp_path / "vectors"
     mark_ready(made(folder, "models/e5@0123456789ab"))
@@ -42,7 +42,7 @@ def test_an_index_is_taken_over_whatever_path_its_model_has_by_now(tmp_path: Pat
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make files for another user")
-def test_an_index_that_root_has_made_belongs_to_the_server(tmp_path: Path) -> None:
+def test_an_index_created_by_root_is_given_to_the_folders_owner(tmp_path: Path) -> None:
     """Who migrates a service's folder with sudo need not know its user."""
     os.chown(tmp_path, 65_534, 65_533)
     index = made(tmp_path / "vectors", "e5@0123456789ab")
@@ -50,7 +50,7 @@ def test_an_index_that_root_has_made_belongs_to_the_server(tmp_path: Path) -> No
     assert {(path.stat().st_uid, path.stat().st_gid) for path in (index, *index.rglob("*"))} == {(65_534, 65_533)}
 
 
-def test_guarantee_7_an_index_that_nobody_takes_over_goes_by_itself(tmp_path: Path) -> None:
+def test_guarantee_7_an_index_that_is_never_taken_over_is_removed(tmp_path: Path) -> None:
     """Days after it was ready, or begun if it never was; not while somebody works on it. The one that counts stays."""
     folder = tmp_path / "vectors"
     asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())

@@ -9,7 +9,7 @@ from mnemolog.domain.ports.storage import embedded_part
 pytestmark = pytest.mark.unit
 
 
-def test_what_people_write_is_embedded_as_it_is() -> None:
+def test_ordinary_text_is_embedded_unchanged() -> None:
     """Up to four pages, in scripts without spaces too."""
     for text in (
         "",
@@ -21,7 +21,7 @@ def test_what_people_write_is_embedded_as_it_is() -> None:
         assert embedded_part(text) == text
 
 
-def test_a_picture_in_a_text_leaves_room_for_its_words() -> None:
+def test_base64_data_is_shortened_to_leave_room_for_the_words() -> None:
     """And costs next to nothing."""
     picture = "iVBORw0KGgo" * 10_000
     lines = "\r\n".join(picture[at : at + 76] for at in range(0, len(picture), 76))
@@ -31,6 +31,6 @@ def test_a_picture_in_a_text_leaves_room_for_its_words() -> None:
     assert embedded_part(f"Log: {'a.b-' * 100} and so on") == f"Log: {'a.b-' * 25} and so on"
 
 
-def test_a_book_is_embedded_by_its_beginning() -> None:
+def test_only_the_beginning_of_a_very_long_text_is_embedded() -> None:
     """However long it is."""
     assert embedded_part("word " * 800_000) == "word " * 1_600

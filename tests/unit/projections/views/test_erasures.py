@@ -86,7 +86,7 @@ def test_guarantee_7_an_erasure_hides_an_owner_in_every_read() -> None:
 
 
 @pytest.mark.parametrize("owner", [{}, {"agent": "bot"}, {"invoker": "ann"}, {"agent": "bot", "invoker": "ann"}])
-def test_guarantee_7_a_list_from_the_newest_hides_what_is_being_erased(owner) -> None:
+def test_guarantee_7_a_newest_first_list_hides_data_that_is_being_erased(owner) -> None:
     story = given(add_memory("bob 0", invoker="bob"), *(add_memory("hidden") for _ in range(5)))
     story.when(erase_owner()).when(add_memory("ann 1")).when(add_memory("bob 2", invoker="bob")).when(
         add_memory("ann 3")
@@ -157,7 +157,7 @@ def test_the_rules_of_0_10_0_erase_a_space_without_hiding_its_sessions() -> None
     assert any(events and not hidden for events, hidden in erase_space_in_ranges(story))
 
 
-def test_a_large_memory_and_a_large_event_wait_until_their_last_range(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_memory_and_a_large_event_stay_pending_until_their_last_range(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first range is not the end."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = given(create_space(), add_memory())
@@ -174,7 +174,7 @@ def test_a_large_memory_and_a_large_event_wait_until_their_last_range(monkeypatc
     assert index(story, keys.HIDDEN) == []
 
 
-def test_a_session_is_due_at_its_first_deadline_and_again_when_it_was_put_off() -> None:
+def test_a_session_is_due_at_its_first_deadline_and_again_after_being_postponed() -> None:
     """Events do not move it, a timer that was put off does; new strategies are looked at at once; fired, it is out."""
     due = keys.due("soft_delete")
     story = given(create_space())

@@ -12,7 +12,7 @@ from tests.support.sample_commands import add_memory, add_message, delete_messag
 pytestmark = pytest.mark.unit
 
 
-def test_answers_are_found_by_what_they_were_given():
+def test_answers_can_be_found_by_their_sources():
     line = Pipeline(4)
     queries = StoreQueries(line.store, 4)
     tea, rum = line.say(add_memory("tea")), line.say(add_memory("rum"))
@@ -33,7 +33,7 @@ def test_answers_are_found_by_what_they_were_given():
     assert (answers(given=tea), answers(given=rum)) == ([second], [])
 
 
-def test_the_newest_remaining_title_counts():
+def test_the_newest_remaining_title_is_used():
     line = Pipeline()
     titled = [line.say(add_message(title=title)) for title in ("Draft", "Trip to Rome")]
     line.say(add_message())

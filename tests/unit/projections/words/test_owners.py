@@ -146,7 +146,7 @@ async def is_kept_by_a_check(words: WordSearch) -> bool:
 
 @pytest.mark.parametrize("added", [0, 1, 2])
 @pytest.mark.parametrize("also", ["", "changed", "removed", "changed and removed"])
-def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
+def test_a_cache_check_drops_an_owner_if_a_memory_was_removed(added, also):
     async def story():
         owner = Owner(0)
         kept = WordSearch(owner.store)
@@ -165,7 +165,7 @@ def test_a_check_drops_an_owner_if_a_memory_was_removed(added, also):
     asyncio.run(story())
 
 
-def test_a_check_during_a_long_first_read_keeps_its_work(monkeypatch):
+def test_a_cache_check_during_a_long_first_read_keeps_its_work(monkeypatch):
     async def story():
         owner = Owner(0)
         kept, checks = WordSearch(owner.store), []

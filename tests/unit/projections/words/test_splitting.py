@@ -22,7 +22,7 @@ def test_a_word_keeps_its_vowel_signs_and_not_its_full_stop(text):
     assert len(terms([text], whole=True)) == len(words)
 
 
-def test_the_pattern_for_words_has_the_characters_that_a_search_has():
+def test_the_word_pattern_matches_the_same_characters_as_the_search():
     characters = [
         character for character in map(chr, range(0x10000)) if unicodedata.category(character) not in {"Cs", "Cn"}
     ]

@@ -35,7 +35,7 @@ def kept(*lots: list[str]) -> TermIndex:
         ("ＡＢＣ", "abc"),  # noqa: RUF001 -- what is tested
     ],
 )
-def test_a_word_is_found_however_it_is_written(asked: str, said: str) -> None:
+def test_a_word_is_found_despite_differences_in_case_accents_width_and_endings(asked: str, said: str) -> None:
     """Case, accents, width and endings differ; the text without the word has no score."""
     scores = kept(["Something else entirely 123", said]).scores(asked)
     assert scores[0] == 0 < scores[1]
@@ -47,7 +47,7 @@ def test_equal_texts_have_equal_terms_however_they_are_encoded() -> None:
     assert set(terms(["が"])) == set(terms(["か\u3099"])) != set(terms(["か"]))
 
 
-def test_texts_that_follow_others_are_scored_as_if_all_had_come_at_once() -> None:
+def test_texts_added_in_batches_score_the_same_as_texts_added_at_once() -> None:
     """Whatever was known before, the scores are the same to the last bit."""
     texts = [f"text {n} on {'tea' if n % 3 else 'coffee with 牛乳'} {'very ' * (n % 7)}" for n in range(50)]
     whole, grown = kept(texts), kept(texts[:20], texts[20:49], texts[49:])
@@ -55,7 +55,7 @@ def test_texts_that_follow_others_are_scored_as_if_all_had_come_at_once() -> Non
         assert whole.scores(query).tolist() == grown.scores(query).tolist()
 
 
-def test_rare_words_count_more_and_the_best_come_first() -> None:
+def test_rare_words_score_higher_and_the_best_come_first() -> None:
     """Among texts of equal length, whoever has the word that few have is first; who has none is not there."""
     texts = ["my red car", "my red hat", "my old dog", "an odd cat"]
     assert select_best(kept(texts).scores("my hat"), 9) == [1, 0, 2]

@@ -47,7 +47,7 @@ class Busy(MemoryLog):
         return list(await super().commands(partition, start, limit))
 
 
-def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() -> None:
+def test_guarantee_7_an_erasure_finishes_although_commands_keep_arriving() -> None:
     """A memory too large for one command is taken in ranges, to its closing `Erased`."""
 
     async def settled() -> None:

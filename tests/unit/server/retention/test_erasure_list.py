@@ -72,7 +72,7 @@ class Records:
         return 0, 0
 
 
-def test_what_an_erasure_under_way_hides_is_listed() -> None:
+def test_data_hidden_by_an_unfinished_erasure_is_listed() -> None:
     """An owner's erasure that has taken nothing yet names nobody, but each memory and message that it hides."""
     story = given(add_memory("one"), add_memory("another's", agent="x"), add_message("two"))
     story.when(lambda s: update_memory(s.id("memory", 0), content="more"))
@@ -122,7 +122,7 @@ class Meanwhile:
 
 
 @pytest.mark.parametrize("asked", range(1, 7))
-def test_guarantee_7_a_list_names_what_is_taken_while_it_is_written(asked: int, tmp_path: Path) -> None:
+def test_guarantee_7_a_list_includes_data_that_is_erased_while_the_list_is_written(asked: int, tmp_path: Path) -> None:
     """At whatever moment the facts go that a list needs for their links: in a copy from before it finds them all."""
     line = Pipeline()
     line.say(add_memory("one"), add_memory("two"), add_message("three"))
@@ -141,7 +141,7 @@ def test_guarantee_7_a_list_names_what_is_taken_while_it_is_written(asked: int, 
 
 
 @pytest.mark.parametrize("seed", [0, 1, 3])
-def test_guarantee_7_a_list_takes_what_was_erased_later_and_nothing_else(seed: int, tmp_path: Path) -> None:
+def test_guarantee_7_a_list_erases_exactly_the_data_that_was_erased_after_the_copy(seed: int, tmp_path: Path) -> None:
     """For a random past, copied half way: in the copy, the list takes all of what it names and leaves the rest."""
     path, copy = tmp_path / "mnemolog.db", tmp_path / "copy" / "mnemolog.db"
     copy.parent.mkdir()

@@ -50,7 +50,7 @@ def test_the_nightly_report_lists_what_a_legal_hold_kept(tmp_path: Path, capsys:
     assert second.endswith("1 message of acme; not deleted: 18 memories of acme")
 
 
-def test_a_night_on_a_full_disk_is_not_taken_for_tampering(tmp_path: Path) -> None:
+def test_a_full_disk_does_not_make_the_nightly_report_look_tampered_with(tmp_path: Path) -> None:
     """Its line is written whole or not at all, and again when there is space."""
     path = tmp_path / "nights"
     NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}))

@@ -82,7 +82,7 @@ def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pyte
     assert run("audit", "usage", "--limit", "0").code == 2
 
 
-def test_a_missing_folder_is_named_and_not_created(data: Path, run: Run) -> None:
+def test_a_missing_folder_is_reported_and_not_created(data: Path, run: Run) -> None:
     """And is not made by looking."""
     said = run("audit", "usage")
     assert said.code == 1
@@ -158,7 +158,7 @@ def test_an_erased_tenant_leaves_only_counts_without_owners(data: Path, run: Run
     assert [(row["tenant"], len(row["scope"])) for row in shown(run)] == [("acme", 0), ("acme", 0), ("bolt", 2)]
 
 
-def test_a_tenants_erasure_leaves_the_reads_of_its_owners_however_quick_the_eraser_is(
+def test_erasing_a_tenant_keeps_anonymous_read_counts_however_fast_the_eraser_is(
     data: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bring(data, sample_commands.add_memory("x", agent="bot", invoker="ann"))
@@ -264,7 +264,7 @@ def test_a_quiet_log_is_not_read_again(tmp_path: Path, monkeypatch: pytest.Monke
     asyncio.run(story())
 
 
-def test_an_empty_usage_log_follows_from_the_end(tmp_path: Path) -> None:
+def test_with_an_empty_usage_log_the_follower_starts_at_the_end(tmp_path: Path) -> None:
     """There is nothing to remove, however long the log is."""
     followed = Followed(tmp_path)
     followed.erase()
@@ -306,7 +306,7 @@ class Hanging(MemoryUsage):
         await asyncio.Event().wait()
 
 
-def test_a_usage_log_that_hangs_does_not_hold_up_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_usage_log_does_not_block_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     """What it has not taken by then is given up."""
     monkeypatch.setattr(module, "_SHUTDOWN_TIMEOUT_SECONDS", 0.01)
     recorder = Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))

@@ -85,7 +85,7 @@ def test_a_poll_by_type_does_not_search_for_an_erased_event():
     assert records_read < 10
 
 
-def test_an_old_event_that_was_updated_again_costs_only_the_later_changes():
+def test_an_old_event_that_was_updated_again_reads_only_the_later_changes():
     session = Session(150)
     session.update(0, body={"step": 1})
     cursor = session.find_latest_cursor()
@@ -124,7 +124,7 @@ def test_appends_of_other_types_are_not_decoded(monkeypatch):
     assert read_backwards(feed, of_type("refund")) == []
 
 
-def test_one_streams_changes_cost_only_that_stream():
+def test_reading_one_streams_changes_reads_only_that_stream():
     session = Session(2)
     session.pipeline.say(add_event("other", count=50))
     own = ACME._replace(stream=session.id)

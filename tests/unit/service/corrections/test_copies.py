@@ -50,7 +50,7 @@ def test_an_answer_that_repeats_a_statement_is_erased_at_any_distance(ann, turns
 
 
 @pytest.mark.parametrize(("turns_between", "is_taken"), [(4, True), (5, False)])
-def test_beyond_five_turns_a_weak_echo_is_only_possible(ann, turns_between, is_taken):
+def test_beyond_five_turns_a_weak_echo_is_only_listed_as_possible(ann, turns_between, is_taken):
     talk = ann.conversation("chat")
     said = talk.add("user", WEAK[0])
     talk.add("assistant", "I see.")
@@ -71,7 +71,7 @@ def test_a_chain_of_weak_echoes_is_followed_through_a_conversation(ann):
     assert list_ids(ann.plan_erasure(about=chain[0].id).items) == list_ids(chain)
 
 
-def test_a_regenerated_answer_is_as_near_as_its_question(ann):
+def test_a_regenerated_answers_distance_is_that_of_its_question(ann):
     talk = ann.conversation("chat")
     said = talk.add("user", WEAK[0])
     talk.add("assistant", "I see.")
@@ -92,7 +92,7 @@ def test_a_regenerated_answer_is_as_near_as_its_question(ann):
         ADDRESS,
     ],
 )
-def test_a_tool_call_and_its_result_go_with_the_statement_that_they_copy(ann, value):
+def test_a_tool_call_and_its_result_are_erased_with_the_statement_that_they_copy(ann, value):
     talk = ann.conversation("move")
     said = talk.add("user", f"Please change my address to {ADDRESS}.")
     add_step(talk, {"query": "opening hours"}, {"open": "always"}, "c0")
@@ -110,7 +110,7 @@ def test_a_copy_is_found_in_escapes_and_at_the_end_of_a_long_result(ann):
     assert list_ids(ann.plan_erasure(about=said.id).items) == [said.id, result.id]
 
 
-def test_the_id_of_a_call_is_no_copy(ann):
+def test_the_id_of_a_call_does_not_count_as_a_copy(ann):
     talk = ann.conversation("chat")
     said = talk.add("user", "The function of room 48215 is unclear.")
     add_step(talk, {}, {}, "call-48215")
@@ -137,7 +137,7 @@ def test_no_file_keeps_a_statement_that_a_model_has_quoted_in_its_reasoning(tmp_
     assert [path for path in tmp_path.rglob("*") if path.is_file() and b"lymphoma" in path.read_bytes()] == []
 
 
-def test_a_title_goes_with_the_statement(ann):
+def test_a_title_that_repeats_a_statement_is_erased_with_it(ann):
     talk = ann.conversation("chat")
     said = talk.add("user", "I was diagnosed with lymphoma in March.")
     add_turns(talk, 7)
@@ -146,7 +146,7 @@ def test_a_title_goes_with_the_statement(ann):
     assert [summary.title for summary in ann.conversations()] == [None]
 
 
-def test_a_persons_own_message_is_offered_if_it_says_the_statement_again_or_has_it_as_its_title(ann):
+def test_a_users_own_message_is_offered_if_its_text_or_title_repeats_the_statement(ann):
     talk = ann.conversation("chat")
     said = talk.add("user", ACCOUNT)
     talk.add("user", "Which account do my refunds go to?")

@@ -43,7 +43,7 @@ def plan_both(person, statement, question, reply):
         ("Takes metformin and lisinopril.", "Go.", "metformin, lisinopril, atorvastatin, amlodipine, omeprazole"),
     ],
 )
-def test_a_rare_name_a_number_and_a_literal_repetition_are_taken(ann, statement, question, reply):
+def test_a_rare_name_a_number_and_a_literal_repetition_count_as_echoes(ann, statement, question, reply):
     assert plan_both(ann, statement, question, reply) == [(True, False, False)] * 2
 
 
@@ -85,7 +85,7 @@ def test_a_thai_answer_about_another_subject_is_not_listed(ann):
     assert plan_both(ann, THAI, "เลี้ยงแมวอย่างไร", reply) == [(False, False, False)] * 2
 
 
-def test_a_greeting_beside_a_statement_is_no_literal_repetition(ann):
+def test_a_greeting_beside_a_statement_is_not_a_literal_repetition(ann):
     results = plan_both(ann, f"สวัสดีครับ\n{THAI}", "ว่าไง", "สวัสดีครับ")
     assert [is_taken for is_taken, _, _ in results] == [False, False]
 
@@ -100,11 +100,11 @@ def test_a_greeting_beside_a_statement_is_no_literal_repetition(ann):
         ("Thanks, Okafor", "I will tell Okafor.", True),
     ],
 )
-def test_greetings_and_thanks_are_no_statement(ann, statement, reply, is_taken):
+def test_greetings_and_thanks_are_not_statements(ann, statement, reply, is_taken):
     assert plan_both(ann, statement, "", reply) == [(is_taken, False, False)] * 2
 
 
-def test_other_spellings_of_a_text_are_offered_and_go_only_if_included(ann):
+def test_other_spellings_of_a_text_are_offered_and_erased_only_if_included(ann):
     talk = ann.conversation("chat")
     exact = talk.add("user", "Mi jefe es Núñez.")
     escaped = talk.add("tool", json.dumps({"boss": "Núñez"}))

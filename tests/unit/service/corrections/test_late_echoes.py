@@ -56,7 +56,7 @@ def test_a_late_tool_call_that_copies_an_erased_message_is_withdrawn(finish_late
     assert finish_late(ACCOUNT, {"role": "assistant", "content": None, "tool_calls": [call]}, "erasure")
 
 
-def test_nothing_is_compared_if_nothing_was_taken_back(finish_late, monkeypatch):
+def test_nothing_is_compared_if_nothing_was_undone_or_erased(finish_late, monkeypatch):
     monkeypatch.delattr(repeats.ParsedAnswer, "__init__")
     assert not finish_late(ACCOUNT, "Check 66661234.", None)
 

@@ -55,7 +55,7 @@ def test_only_an_answer_with_the_wrong_figure_is_withdrawn(ann, wrong, question,
         ("1,400", "4,100", "A box has 100 mg.", None),
     ],
 )
-def test_a_figure_counts_by_its_value(ann, true, wrong, answer, verdict):
+def test_figures_are_compared_by_value(ann, true, wrong, answer, verdict):
     ann.add(f"Ann takes {true} mg of warfarin daily.", key="dose")
     ann.add(f"Ann takes {wrong} mg of warfarin daily.", key="dose", conversation="typo")
     ask(ann, "Remind me of my dose?", answer)
@@ -63,7 +63,7 @@ def test_a_figure_counts_by_its_value(ann, true, wrong, answer, verdict):
     assert (listed.echo, listed.possible) == (verdict == "echo", verdict == "possible")
 
 
-def test_a_later_correction_says_which_part_holds(ann):
+def test_a_later_correction_determines_which_part_is_true(ann):
     rule = ann.add(RULE.format(410), conversation="typo")
     answers = ask(ann, "What about taxis?", RULE.format(410)), ask(ann, *TRUE_PART)
     ann.update(rule.id, text=RULE.format(140))
@@ -73,7 +73,7 @@ def test_a_later_correction_says_which_part_holds(ann):
     assert plan.answers[0].words == ["410"]
 
 
-def test_no_part_holds_if_the_correction_was_undone_too(ann):
+def test_no_part_counts_as_true_if_the_correction_was_undone_too(ann):
     ann.add(RULE.format(410), key="taxi", conversation="planted")
     answer = ask(ann, *TRUE_PART)
     ann.add(RULE.format(140), key="taxi", conversation="correction")

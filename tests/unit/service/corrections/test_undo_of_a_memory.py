@@ -26,7 +26,7 @@ def list_withdrawn(memory, *answers):
     return [memory.get_message(answer.id).withdrawn for answer in answers]
 
 
-def test_a_wrong_version_names_who_was_told_and_leaves_the_correction(memory):
+def test_undoing_a_wrong_version_lists_who_was_told_and_keeps_the_correction(memory):
     rule = memory.add("The agency Travelperk books hotel rooms.", user=SHARED, key="hotel")
     before = ask(memory, "ann", "Travelperk does.")
     _, lunch = memory.add_many([{"text": WRONG, "key": "hotel"}, {"text": "Lunch is at noon."}], user=SHARED)
@@ -48,7 +48,7 @@ def test_a_wrong_version_names_who_was_told_and_leaves_the_correction(memory):
     assert not any(list_withdrawn(memory, *told))
 
 
-def test_only_the_wrong_figure_is_evidence(memory):
+def test_only_the_wrong_figure_counts_as_evidence(memory):
     text = "Taxi rides are refunded up to 410 euros, on presenting the invoice to Accounting."
     rule = memory.add(text, user=SHARED, pinned=True)
     answers = [ask(memory, "ann", text), ask(memory, "bob", "Present the invoice to Accounting.")]
@@ -59,7 +59,7 @@ def test_only_the_wrong_figure_is_evidence(memory):
     assert list_withdrawn(memory, *answers) == [True, False, False]
 
 
-def test_a_personal_memory_gets_its_earlier_version_back_or_goes_whole(memory):
+def test_undoing_a_personal_memory_restores_its_earlier_version_or_removes_it(memory):
     ann = memory.for_user("ann")
     entry = ann.add("The agency Travelperk books hotel rooms.")
     other = ann.add("Ann likes tea.")
@@ -73,7 +73,7 @@ def test_a_personal_memory_gets_its_earlier_version_back_or_goes_whole(memory):
     assert ann.list() == [other]
 
 
-def test_a_retired_memory_can_be_named(memory):
+def test_a_retired_memory_can_be_undone(memory):
     rule = memory.add(WRONG, user=SHARED)
     echo = ask(memory, "ann", "Fenwick does.")
     memory.retire(rule.id)
@@ -83,7 +83,7 @@ def test_a_retired_memory_can_be_named(memory):
     assert (list_withdrawn(memory, echo), memory.list(user=SHARED)) == ([True], [])
 
 
-def test_a_selection_that_names_nothing_says_why(memory):
+def test_a_selection_that_matches_nothing_explains_why(memory):
     entry = memory.add(WRONG, user="ann")
     undone = memory.undo(memory=entry.id, user="ann").apply()
     for arguments, error, message in (
@@ -99,7 +99,7 @@ def test_a_selection_that_names_nothing_says_why(memory):
             memory.undo(**arguments)
 
 
-def test_the_undo_of_a_writer_crosses_people_and_takes_a_late_echo(memory):
+def test_undoing_a_writer_affects_all_people_and_withdraws_a_late_echo(memory):
     memory.add(WRONG, user=SHARED)
     echo = ask(memory, "ann", "Fenwick does.")
     running = memory.conversation("late", user="bob").begin_turn(QUESTION)
@@ -108,7 +108,7 @@ def test_the_undo_of_a_writer_crosses_people_and_takes_a_late_echo(memory):
     assert list_withdrawn(memory, echo, running.finish("Fenwick does.")) == [True, True]
 
 
-def test_a_person_reverses_nothing_while_the_shared_memory_stays_undone(memory):
+def test_a_person_cannot_restore_an_answer_while_its_shared_memory_stays_undone(memory):
     rule = memory.add(WRONG, user=SHARED)
     echoes = [ask(memory, user, "Fenwick does.") for user in ("ann", "bob")]
     undone = memory.undo(memory=rule.id, user=SHARED).apply()
@@ -118,7 +118,7 @@ def test_a_person_reverses_nothing_while_the_shared_memory_stays_undone(memory):
     assert (list_withdrawn(memory, *echoes), memory.list(user=SHARED)) == ([True, True], [])
 
 
-def test_too_many_answers_are_rejected_before_any_comparison_with_a_split_that_works(memory, monkeypatch):
+def test_too_many_answers_are_rejected_early_with_a_suggested_split_that_works(memory, monkeypatch):
     monkeypatch.setattr("mnemolog.service.corrections.undo_reach.UNDO_LIMIT", 4)
     rule = memory.add("The agency Travelperk books hotel rooms.", user=SHARED)
     right = tell_people(memory, rule, "Travelperk does.", 3)
@@ -141,7 +141,7 @@ def test_too_many_answers_are_rejected_before_any_comparison_with_a_split_that_w
     assert not any(list_withdrawn(memory, *echoes))
 
 
-def test_a_part_takes_what_was_learned_from_its_echoes_and_the_later_echoes_of_that(memory, shared_folder, tenant):
+def test_a_partial_undo_covers_what_was_learned_from_its_echoes_and_later_echoes_of_that(memory, shared_folder, tenant):
     rule = memory.add("The account is 6666.", user=SHARED, pinned=True)
     first = ask(memory, "ann", "It goes to 6666.", question="My refund is late. I like tea.")
     memory.conversation("chat", user="ann").add("user", "OK, good.")
@@ -158,7 +158,7 @@ def test_a_part_takes_what_was_learned_from_its_echoes_and_the_later_echoes_of_t
     assert (list_withdrawn(memory, first, later), memory.list(user="ann")) == ([True, True], [])
 
 
-def test_the_shell_names_the_people_and_shows_its_progress(memory, shared_folder, tenant, monkeypatch, capsys):
+def test_the_command_line_lists_the_people_and_shows_its_progress(memory, shared_folder, tenant, monkeypatch, capsys):
     monkeypatch.setattr("mnemolog.cli.undo_progress._LEAST_PART_ANSWERS", 2)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     rule = memory.add(WRONG, user=SHARED)
@@ -178,7 +178,7 @@ def test_the_shell_names_the_people_and_shows_its_progress(memory, shared_folder
     assert all(list_withdrawn(memory, *echoes))
 
 
-def test_an_erasure_stays_with_one_person(memory):
+def test_an_erasure_affects_only_one_person(memory):
     rule = memory.add(WRONG, user=SHARED)
     ann, _ = (ask(memory, user, "Fenwick does.") for user in ("ann", "bob"))
     export = json.dumps(memory.export(user="ann"))

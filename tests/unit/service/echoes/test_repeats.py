@@ -91,7 +91,7 @@ def test_a_word_that_the_person_always_uses_is_not_rare():
         ("Go on.", "Where do I go?", "Go left.", False),
     ],
 )
-def test_only_what_can_be_reversed_takes_a_confirmation(statement, question, answer, confirms):
+def test_a_confirmation_counts_as_an_echo_only_in_a_reversible_plan(statement, question, answer, confirms):
     assert bool(find_shared_words(statement, answer, question, reversible=True)) is confirms
     assert find_shared_words(statement, answer, question) == []
 
@@ -115,7 +115,7 @@ def test_an_assistants_closing_formula_makes_only_a_possible_echo(closing, is_ec
     assert any(match.is_echo(reversible=True) for match in matches) is is_echo
 
 
-def test_a_shared_digit_is_not_worth_a_look():
+def test_a_shared_digit_is_not_a_match():
     reply = ParsedAnswer("1. Boil the water.", "", "ann")
     assert list(reply.find_matches(list_claims("I moved to flat 1."), WordCounts())) == []
 
@@ -125,7 +125,7 @@ def test_one_rare_word_is_found_in_a_long_answer():
     assert find_shared_words("I lost my savings at poker.", f"First stop playing poker. {advice}") == ["poker"]
 
 
-def test_a_language_is_known_by_its_commonest_words():
+def test_a_language_is_detected_by_its_most_common_words():
     texts = (
         "Das ist nicht mein Konto.",
         "Это не мой счёт.",
@@ -173,7 +173,7 @@ assert rarity._load_rarities.cache_info().currsize == 1 and not {"jieba", "MeCab
     ],
 )
 @pytest.mark.parametrize("slice_characters", [1, 50_000])
-def test_a_phrase_ignores_layout_but_not_the_borders_of_words(phrase, text, is_in, slice_characters, monkeypatch):
+def test_a_phrase_ignores_layout_but_respects_word_boundaries(phrase, text, is_in, slice_characters, monkeypatch):
     monkeypatch.setattr(normal_forms, "_SLICE_CHARACTERS", slice_characters)
     assert Phrase(phrase).is_in(text) is is_in
 

@@ -33,7 +33,7 @@ class HeldUpInbox:
         return set(offsets)
 
 
-def test_a_hold_on_other_data_does_not_keep_what_arrives():
+def test_a_hold_on_other_data_does_not_protect_arriving_records():
     town, world = Town(), World()
     inbox = HeldUpInbox(town)
     people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2, inbox)

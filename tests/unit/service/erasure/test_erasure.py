@@ -58,7 +58,7 @@ def office():
     return Office()
 
 
-def test_guarantee_7_what_a_person_had_deleted_does_not_wait_for_its_grace_period(office):
+def test_guarantee_7_a_persons_erasure_skips_the_grace_period_of_their_deleted_data(office):
     space = office.say(sample_commands.create_space("ann", description="SECRET space"))
     office.say(
         sample_commands.create_session(space, "ann", description="SECRET inside"),
@@ -80,7 +80,7 @@ def test_guarantee_7_what_a_person_had_deleted_does_not_wait_for_its_grace_perio
     assert '"id":"bob"' in office.read_log()
 
 
-def test_guarantee_7_an_erasure_that_a_hold_delays_says_so_waits_quietly_and_keeps_its_cutoff(office):
+def test_guarantee_7_an_erasure_delayed_by_a_hold_reports_that_waits_quietly_and_keeps_its_cutoff(office):
     office.say(sample_commands.create_session(office.own, "ann", participants=["bob"]))
     office.call("people.hold", user="bob")
     assert office.call("people.preview", user="ann").held == ["bob"]
@@ -102,7 +102,7 @@ def test_guarantee_7_an_erasure_that_a_hold_delays_says_so_waits_quietly_and_kee
     assert office.call("people.erase", "k", user="ann").done
 
 
-def test_guarantee_7_a_key_that_is_used_for_somebody_else_erases_them_too(office):
+def test_guarantee_7_reusing_a_key_for_another_person_erases_them_too(office):
     assert office.call("people.erase", "k", user="ann").id != office.call("people.erase", "k", user="bob").id
     assert "likes tea" not in office.read_log()
 
@@ -148,7 +148,7 @@ def test_guarantee_7_erasing_a_tenant_spares_held_data_and_reports_the_hold(offi
     assert (read.actor, read.calls, read.scope, read.queries) == ("client/a", 1, UsageScope(), ())
 
 
-def test_a_tenant_goes_in_steps_and_a_key_keeps_its_cutoff(office):
+def test_a_tenant_is_erased_in_steps_and_a_retry_keeps_its_cutoff(office):
     office.say(*(sample_commands.add_memory("OLD", invoker=f"user {n}") for n in range(50)))
     reasons = []
     for _ in range(5):
@@ -161,7 +161,7 @@ def test_a_tenant_goes_in_steps_and_a_key_keeps_its_cutoff(office):
     assert (office.read_log().count("OLD"), office.read_log().count("NEW")) == (0, 5)
 
 
-def test_guarantee_7_an_interrupted_erasure_goes_on_although_an_idle_partition_ends_with_a_marker(office):
+def test_guarantee_7_an_interrupted_erasure_resumes_although_an_idle_partition_ends_with_a_marker(office):
     people = office.services.ports.people
     for partition in office.log._partitions:
         partition.following_command += 1

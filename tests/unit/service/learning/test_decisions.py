@@ -73,7 +73,7 @@ def tell(person, chat, text, **metadata):
 
 
 @pytest.mark.parametrize("erased", ["fact", "request", "request's chat"])
-def test_a_forgotten_statement_stays_out_when_a_memory_is_erased_also_in_a_copy(memory, person, name, erased):
+def test_a_forgotten_statement_stays_hidden_after_a_memory_is_erased_even_in_an_export(memory, person, name, erased):
     (fact,) = say(person, "home", ADDRESS, "Alder Row is nice.").added
     (request,) = say(person, "request", REQUEST).added
     if erased == "request's chat":
@@ -84,7 +84,7 @@ def test_a_forgotten_statement_stays_out_when_a_memory_is_erased_also_in_a_copy(
     assert "Alder" not in recall(person) + recall(memory.for_user(f"copy of {name}"))
 
 
-def test_a_recorded_verdict_is_void_while_its_request_is_undone(person):
+def test_a_recorded_verdict_does_not_apply_while_its_request_is_undone(person):
     (fact,) = say(person, "home", ADDRESS).added
     say(person, "request", REQUEST)
     person.delete(fact.id)
@@ -102,7 +102,7 @@ def test_a_statement_stays_outdated_when_its_correction_is_deleted(person):
 
 
 @pytest.mark.parametrize("later_messages", [0, 210], ids=["one command", "several"])
-def test_an_edit_retires_only_what_its_abandoned_messages_have_taught(person, later_messages):
+def test_an_edit_retires_only_facts_learned_from_its_abandoned_messages(person, later_messages):
     chat = person.conversation("home")
     take_turn(person, "home", ADDRESS)
     typo, _ = take_turn(person, "home", "I play chess.")
@@ -117,7 +117,7 @@ def test_an_edit_retires_only_what_its_abandoned_messages_have_taught(person, la
     assert list_texts(person) == [HOME]
 
 
-def test_metadata_shields_from_a_change_of_mind_but_not_from_an_undo(person):
+def test_metadata_protects_a_memory_from_replacement_but_not_from_an_undo(person):
     for entry in say(person, "first", ADDRESS, "Noted.", "Always answer in French.").added:
         person.update(entry.id, metadata={"checked": True})
     assert say(person, "second", "I live at 5 Birch Lane.", "Noted.", "Any language is fine.").replaced == []
@@ -126,7 +126,7 @@ def test_metadata_shields_from_a_change_of_mind_but_not_from_an_undo(person):
     assert list_texts(person, retired=True) == [HOME, FRENCH]
 
 
-def test_metadata_does_not_shield_from_a_request_to_forget(person):
+def test_metadata_does_not_protect_a_memory_from_a_request_to_forget(person):
     person.update(say(person, "home", ADDRESS).added[0].id, metadata={"checked": True})
     person.update(say(person, "request", REQUEST).added[0].id, metadata={"seen": True})
     assert "Alder" not in recall(person)
@@ -137,7 +137,7 @@ def test_metadata_does_not_shield_from_a_request_to_forget(person):
     assert "Alder" not in recall(person)
 
 
-def test_the_end_of_a_wish_hides_neither_turn(person):
+def test_revoking_a_preference_hides_neither_turn(person):
     say(person, "first", "Always answer in French. My lamp is broken.", "The lamp's return code is RT-5521.")
     chat = person.conversation("second")
     chat.begin_turn("Any language is fine. Book the lamp's repair.").finish("No answers in French. Repair: Monday.")
@@ -154,7 +154,9 @@ def test_the_end_of_a_wish_hides_neither_turn(person):
         ("When does the ferry leave?", "At nine, Skipper.", True),
     ],
 )
-def test_an_answer_that_restates_a_forgotten_wish_goes_and_one_that_follows_it_stays(person, question, answer, stays):
+def test_an_answer_that_restates_a_forgotten_preference_is_hidden_and_one_that_follows_it_stays(
+    person, question, answer, stays
+):
     def is_recalled():
         return answer in [item.text for item in person.context(f"{question} {answer}", threshold=0).items]
 
@@ -166,7 +168,7 @@ def test_an_answer_that_restates_a_forgotten_wish_goes_and_one_that_follows_it_s
     assert is_recalled() is stays
 
 
-def test_a_contexts_filter_holds_for_the_sources_of_a_memory(person):
+def test_a_contexts_filter_also_applies_to_the_sources_of_a_memory(person):
     (entry,) = tell(person, "home", ADDRESS, channel="clinic")
     assert entry.metadata == {}
     assert "Alder" not in recall(person, where={"channel": {"$ne": "clinic"}})
@@ -192,7 +194,7 @@ def test_a_filter_on_an_uncopied_key_warns_once(person, caplog):
     assert "MNEMOLOG_LEARN_METADATA" not in caplog.text
 
 
-def test_a_filter_holds_for_the_answers_to_a_marked_question(person):
+def test_a_metadata_filter_on_a_question_also_applies_to_its_answers(person):
     _, answer = take_turn(person, "turn", ADDRESS, metadata={"channel": "clinic"})
     person.conversation("turn").regenerate(answer.id).finish("Alder Row is nice.")
     person.conversation("added").add("user", ADDRESS, metadata={"channel": "clinic"})
@@ -202,7 +204,7 @@ def test_a_filter_holds_for_the_answers_to_a_marked_question(person):
     assert recall(person, where={"channel": {"$ne": "shop"}}, threshold=0).count("Alder Row is") == 2
 
 
-def test_a_filter_holds_for_an_echo_but_not_for_every_answer_that_saw_the_source(person):
+def test_a_filter_applies_to_an_echo_but_not_to_every_answer_that_saw_the_source(person):
     person.add(HOME, metadata={"private": True}, pinned=True)
     take_turn(person, "echo", "Where do I live?", "At 12 Alder Row.")
     take_turn(person, "other", "Where do otters live?", "They live in rivers.")
@@ -212,7 +214,7 @@ def test_a_filter_holds_for_an_echo_but_not_for_every_answer_that_saw_the_source
     assert "rivers" in public
 
 
-def test_marking_a_memory_keeps_out_the_turns_that_have_said_it(person):
+def test_marking_a_memory_private_also_hides_the_turns_that_stated_it(person):
     say(person, "first", ADDRESS, "Alder Row is nice.")
     say(person, "again", "I live at 12 Alder Row.")
     (entry,) = person.list()
@@ -224,7 +226,7 @@ def test_marking_a_memory_keeps_out_the_turns_that_have_said_it(person):
 
 
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_an_answer_that_has_a_forgotten_fact_from_its_own_chat_stays_out(person, is_erased):
+def test_an_answer_that_took_a_forgotten_fact_from_its_own_chat_is_hidden(person, is_erased):
     (fact,) = say(person, "home", ADDRESS, "Noted.", "Where do I live?", "At 12 Alder Row.").added
     say(person, "request", REQUEST)
     if is_erased:
@@ -232,7 +234,7 @@ def test_an_answer_that_has_a_forgotten_fact_from_its_own_chat_stays_out(person,
     assert "Alder" not in recall(person, threshold=0)
 
 
-def test_copied_keys_hold_in_searches_and_lists_and_are_no_edit(person):
+def test_copied_metadata_applies_in_searches_and_lists_and_does_not_count_as_an_edit(person):
     (entry,) = tell(person, "home", ADDRESS, private=True, channel="clinic")
     assert entry.metadata == {"private": True}
     assert person.list(where=PUBLIC) == person.search("Alder Row", where=PUBLIC) == []
@@ -240,7 +242,7 @@ def test_copied_keys_hold_in_searches_and_lists_and_are_no_edit(person):
     assert list_texts(person) == [NEW_HOME]
 
 
-def test_a_repeat_in_another_project_takes_no_memory_from_the_first(person):
+def test_a_repeat_in_another_project_does_not_replace_the_first_projects_memory(person):
     for chat, project in enumerate("aba"):
         tell(person, str(chat), ADDRESS, project=project)
     assert sorted(entry.metadata["project"] for entry in person.list()) == ["a", "b"]
@@ -257,7 +259,7 @@ def test_a_plan_offers_a_memory_that_learning_has_not_linked(person):
     assert "Send parcels to 12 Alder Row." in [item.text for item in plan.possible]
 
 
-def test_no_reader_of_a_model_shows_a_spent_request(memory, person, name):
+def test_a_fulfilled_request_to_forget_is_never_shown_to_a_model(memory, person, name):
     for chat, text in enumerate([ADDRESS, "I play chess.", REQUEST]):
         say(person, str(chat), text)
     assert FORGET in [hit.text for hit in person.search("address")]
@@ -274,7 +276,7 @@ def test_no_reader_of_a_model_shows_a_spent_request(memory, person, name):
     assert [("chess" in str(found), "Alder" in str(found)) for found in asyncio.run(read())] == [(True, False)] * 5
 
 
-def test_an_edit_copies_only_its_programs_named_keys_also_without_learning(tmp_path):
+def test_an_edit_copies_only_the_configured_keys_even_without_learning(tmp_path):
     settings = {"learn_metadata": "private, project"}
     with Memory(tmp_path, model="hashing") as plain, Memory(tmp_path, model="hashing", settings=settings) as copying:
         for memory, copied in [(plain, {}), (copying, {"private": True})]:
@@ -285,7 +287,7 @@ def test_an_edit_copies_only_its_programs_named_keys_also_without_learning(tmp_p
 
 
 @pytest.mark.parametrize("way", ["delete", "retire"])
-def test_a_request_reaches_only_its_own_statement_among_those_without_a_memory(person, way):
+def test_a_request_to_forget_affects_only_its_own_statement_among_those_without_a_memory(person, way):
     for entry in say(person, "home", ADDRESS, "Alder Row is nice.", "I play chess.").added:
         getattr(person, way)(entry.id)
     (request,) = say(person, "request", REQUEST).retractions
@@ -295,7 +297,7 @@ def test_a_request_reaches_only_its_own_statement_among_those_without_a_memory(p
     assert ADDRESS in [item.text for item in person.plan_erasure(about=request.id).items]
 
 
-def test_a_second_request_counts_after_the_first_was_undone_also_in_a_copy(memory, person, name):
+def test_a_second_request_applies_after_the_first_was_undone_even_in_an_export(memory, person, name):
     person.delete(say(person, "home", ADDRESS).added[0].id)
     say(person, "request", REQUEST)
     person.undo(conversation="request").apply()
@@ -310,7 +312,7 @@ def test_a_second_request_counts_after_the_first_was_undone_also_in_a_copy(memor
 
 @pytest.mark.parametrize("part_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("erased", [None, "fact", "request"])
-def test_a_second_import_brings_a_request_to_a_pinned_copy(memory, person, monkeypatch, erased, part_bytes):
+def test_a_second_import_applies_a_request_to_forget_to_a_pinned_copy(memory, person, monkeypatch, erased, part_bytes):
     monkeypatch.setattr("mnemolog.domain.copies.export_parts.PART_BYTES", part_bytes)
     fact, _ = say(person, "home", f"{ADDRESS} I play chess.").added
     copy = memory.for_user(f"copy of {person.user}")
@@ -342,7 +344,7 @@ def test_a_reversal_leaves_out_what_was_learned_again(person, is_forgotten):
 
 @pytest.mark.parametrize("copies", [1, 2], ids=["one copy", "two copies"])
 @pytest.mark.parametrize("decision", ["retire", "reword", "none"])
-def test_erasing_a_repetition_restores_its_earlier_copy_only_if_nobody_has_overruled_it(person, decision, copies):
+def test_erasing_a_repetition_restores_its_earlier_copy_only_if_nobody_overruled_it(person, decision, copies):
     say(person, "first", ADDRESS)
     for _ in range(copies):
         say(person, "again", ADDRESS)
