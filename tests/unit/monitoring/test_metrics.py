@@ -36,7 +36,7 @@ def record(command: Command, offset: int) -> CommandRecord:
 
 
 def batch() -> tuple[list[CommandRecord], Transaction]:
-    """Return commands of every fate, decided: accepted, repeated, refused, unreadable with a name and without one."""
+    """Return decided commands: accepted, repeated, rejected, and unreadable with or without an id."""
     gone = make_id(1_795_000_000_000_000, 7, bytes(32), 0)
     sound = record(sample_commands.add_memory(), 0)
     records = [

@@ -1,4 +1,4 @@
-"""A server that hangs or crawls costs one timeout, is then left alone, and is used again once it answers."""
+"""A hanging or slow server costs one timeout, is then skipped, and is used again once it responds."""
 
 import asyncio
 import contextlib
@@ -82,7 +82,7 @@ async def test_a_hanging_qdrant_gets_only_one_request():
             with translate_errors():
                 await client.collection_exists(name)
 
-        await ask("first")  # This imports much, which must not count.
+        await ask("first")  # The first call imports modules, which must not count.
         guard = QdrantGuard(lambda: ask("probe"), TIMEOUT)
         client.http.client.add_middleware(guard)
         server.push_async_callback(client.close)

@@ -1,4 +1,4 @@
-"""Conversations are listed from the newest on, as if all messages had been read, but without that."""
+"""Conversations are listed newest first, without reading all of their messages."""
 
 from __future__ import annotations
 
@@ -43,7 +43,6 @@ def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[Conversatio
 @pytest.mark.parametrize("partitions", [1, 4])
 @pytest.mark.parametrize("seed", range(scale_examples(6)))
 def test_the_conversation_list_agrees_with_a_scan_of_all_messages(seed: int, partitions: int) -> None:
-    """Whether conversations lie together or mingle, with deleted messages, for one agent or all."""
     draws = random.Random(seed)
     line = Pipeline(partitions)
     for _ in range(40):

@@ -1,4 +1,4 @@
-"""Who is listed as known, while erasures begin and end."""
+"""Which people are listed while erasures start and finish."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The projector: commands arrive whole, nothing is skipped, and a store that was lost is filled again."""
+"""The projector applies whole commands, skips nothing, and refills a lost store."""
 
 from __future__ import annotations
 
@@ -35,26 +35,22 @@ class Watched(MemoryStore):
     """A store that remembers where batches ended."""
 
     def __init__(self) -> None:
-        """Start empty."""
         super().__init__()
         self.ends: list[int] = []
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
-        """Apply, and remember."""
         self.ends.append(checkpoint.offset)
         return await super().apply(partition, follows, ops, checkpoint)
 
 
 class Failing(MemoryStore):
-    """A store whose n-th batch it does not take at first, after it has waited."""
+    """A store that fails once, on its n-th batch."""
 
     def __init__(self, when: int) -> None:
-        """Take which."""
         super().__init__()
         self._left = when
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
-        """Apply, or raise."""
         await asyncio.sleep(0)
         self._left -= 1
         if self._left == 0:
@@ -63,22 +59,21 @@ class Failing(MemoryStore):
 
 
 def fact(source: int, index: int, count: int) -> FactRecord:
-    """Return as much of a fact's record as batches are cut by."""
+    """Return a fact record with only the headers that determine batch boundaries."""
     return FactRecord("k", {"source": f"0:{source}", "index": str(index), "count": str(count)}, b"{}")
 
 
 def step(projector: Projector) -> int:
-    """Project one batch."""
     return asyncio.run(projector.step())
 
 
 def views(store: MemoryStore) -> object:
-    """Return all that a store holds."""
+    """Return the store's contents."""
     return store.all_rows, store.all_places, store._checkpoints
 
 
 def rebuilt(pipeline: Pipeline) -> object:
-    """Return what a store holds that was filled from the first fact."""
+    """Return the contents of a store rebuilt from the first fact."""
     projector = Projector(pipeline.log, store := MemoryStore())
     while step(projector):
         pass
@@ -86,7 +81,6 @@ def rebuilt(pipeline: Pipeline) -> object:
 
 
 def test_a_full_read_drops_its_last_command_if_that_may_be_incomplete() -> None:
-    """Whatever the limit cuts off, what is kept ends where a command ends; a shorter read is the end of the log."""
     one, two = [fact(0, n, 3) for n in range(3)], [fact(1, n, 2) for n in range(2)]
     records = [*one, *two]
     assert [len(drop_partial_command(records[:limit], limit)) for limit in range(3, 6)] == [3, 3, 5]
@@ -95,25 +89,24 @@ def test_a_full_read_drops_its_last_command_if_that_may_be_incomplete() -> None:
 
 
 def test_a_command_whose_last_facts_were_erased_ends_at_the_next_command() -> None:
-    """Where erasure took a command's last facts, the next command's first fact ends it: none is cut in two."""
     records = [fact(0, 0, 3), fact(1, 0, 3), fact(1, 1, 3)]
     assert len(drop_partial_command(records, 3)) == 1
 
 
 def test_a_null_record_marks_the_end_of_a_command() -> None:
-    """Null records and the control record stand behind whole commands."""
+    """Null records and the control record always follow complete commands."""
     null = FactRecord("k", {}, None)
     assert len(drop_partial_command([fact(0, 0, 1), null], 2)) == 2
     assert len(drop_partial_command([fact(0, 0, 1), null, fact(1, 0, 2)], 3)) == 2
 
 
 def test_a_command_that_fills_the_whole_read_is_still_applied() -> None:
-    """A read that holds nothing but one command's facts is applied: waiting would be for ever."""
+    """Otherwise the projector would wait forever."""
     assert len(drop_partial_command([fact(0, n, 9) for n in range(3)], 3)) == 3
 
 
 def test_guarantee_2_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the smallest reads too, readers see all events of an append or none."""
+    """Even with the smallest reads, readers see all events of an append or none."""
     pipeline = Pipeline()
     space = pipeline.say(create_space())
     session = pipeline.say(create_session(space))
@@ -129,7 +122,7 @@ def test_guarantee_2_no_batch_ends_inside_a_command(monkeypatch: pytest.MonkeyPa
 
 
 def test_guarantee_2_no_batch_of_long_facts_ends_inside_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A read that ends because it has enough may cut a command in two, as one that ends at its limit."""
+    """A read that stops at its byte limit can also split a command."""
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", 3_000)
     pipeline = Pipeline()
     space = pipeline.say(create_space())
@@ -145,7 +138,7 @@ def test_guarantee_2_no_batch_of_long_facts_ends_inside_a_command(monkeypatch: p
 
 
 def test_guarantee_5_control_records_advance_the_position() -> None:
-    """A refusal leaves no fact, and yet who waits for its position need not wait for ever."""
+    """A rejection leaves no fact, but a reader waiting for its position must not wait forever."""
     pipeline = Pipeline()
     pipeline.say(add_memory())
     for _ in range(2):
@@ -157,7 +150,7 @@ def test_guarantee_5_control_records_advance_the_position() -> None:
 
 
 def test_null_records_change_nothing_but_the_offset() -> None:
-    """An erasure's null records are read past; the facts that they took are gone from views by `Erased` alone."""
+    """The `Erased` fact alone removes data from the views."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory())
     pipeline.say(update_memory(memory, content="new"), delete_memory(memory))
@@ -168,7 +161,6 @@ def test_null_records_change_nothing_but_the_offset() -> None:
 
 
 def test_guarantee_6_an_unknown_fact_stops_the_projector() -> None:
-    """Nothing of the batch is applied and nothing skipped, however often it is tried."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"), add_memory("two"))
     facts = pipeline.log._partitions[0].facts
@@ -184,7 +176,7 @@ def test_guarantee_6_an_unknown_fact_stops_the_projector() -> None:
 @pytest.mark.parametrize("new", [0, 1])
 @pytest.mark.parametrize("kept", [0, 2])
 def test_guarantee_6_a_store_that_was_lost_or_restored_is_filled_again(kept: int, new: int) -> None:
-    """Behind, the projector starts again from the store's own checkpoint; also if nothing new comes."""
+    """The projector restarts from the store's own checkpoint, even if no new facts arrive."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"), add_memory("two"))
     pipeline.project()
@@ -203,9 +195,9 @@ def test_guarantee_6_a_store_that_was_lost_or_restored_is_filled_again(kept: int
 @pytest.mark.parametrize("new", [0, 1, 5])
 @pytest.mark.parametrize("restarted", [False, True])
 def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_rebuilt(new: int, *, restarted: bool) -> None:
-    """Whether the log still ends below the checkpoint or has grown past it with other facts; none of these is skipped.
+    """The log may still end below the checkpoint, or have grown past it with different facts.
 
-    A projector that goes on looks before that, one that begins may come later.
+    A running projector notices before the log grows, but a new one may start later.
     """
     pipeline = Pipeline()
     sequencing = pipeline.sequencings[0]
@@ -228,7 +220,7 @@ def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_rebuilt(new: int, 
 
 
 def test_guarantee_6_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
-    """A batch that was answered `behind` is not applied: readers are not told that it is, until it is."""
+    """Readers must not be told that a batch is applied if the store answered `behind`."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"))
     pipeline.project()
@@ -244,7 +236,6 @@ def test_guarantee_6_the_checkpoint_does_not_advance_when_the_store_was_lost() -
 def test_guarantee_6_a_prefetched_batch_is_applied_exactly_once_when_the_store_fails(
     when: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A store that fails, or that is lost, while the next batch is ready: no fact is left out, none applied twice."""
     monkeypatch.setattr("mnemolog.projections.projector.BATCH", 3)
     pipeline = Pipeline()
     pipeline.say(*(add_memory(str(n)) for n in range(12)))
@@ -267,7 +258,6 @@ def test_guarantee_6_a_prefetched_batch_is_applied_exactly_once_when_the_store_f
 
 
 def test_a_new_projector_resumes_from_the_stores_checkpoint() -> None:
-    """A restart reads what is new, not the whole log."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"), add_memory("two"))
     pipeline.project()
@@ -277,7 +267,6 @@ def test_a_new_projector_resumes_from_the_stores_checkpoint() -> None:
 
 
 def test_guarantee_6_a_stale_second_projector_changes_nothing() -> None:
-    """A second projector that is late applies nothing again and sets nothing back; it comes to the same end."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("one"))
     zombie = Projector(pipeline.log, pipeline.store)
@@ -293,7 +282,7 @@ def test_guarantee_6_a_stale_second_projector_changes_nothing() -> None:
 
 
 def test_every_change_moves_a_memory_to_the_end_of_the_change_index() -> None:
-    """Searches keep an owner's texts and metadata, and read again only what comes after the last change they know."""
+    """Searches cache an owner's texts and metadata, and reread only what changed after the last change they saw."""
     pipeline = Pipeline()
     first = pipeline.say(add_memory("one", metadata={"topic": "ui"}))
     pipeline.say(add_memory("two"))

@@ -1,4 +1,4 @@
-"""Whether an owner is too large to compare all of it: counted by what the estimate of a Qdrant server gets right."""
+"""Whether an owner is too large for an exact search, counted in a way that Qdrant estimates correctly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries over four partitions answer as over one: the same rows in the same order, counts that are sums."""
+"""Queries over four partitions give the same rows, order and counts as over one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ AGENTS, INVOKERS, GROUPS = ("bot", "cat"), ("ann", "bob", "cyd", "dan"), ("g1", 
 
 
 async def filled(partitions: int, *, ties: bool = False) -> Deployment:
-    """Return a deployment in which much has been said."""
+    """Return a deployment with plenty of data."""
     dice = random.Random(5)
     here = Deployment(partitions, ties=ties)
     for n in range(120):
@@ -77,7 +77,7 @@ FILTERS = [
 
 
 async def asked(here: Deployment, what: str, wanted: Filter) -> list[Any]:
-    """Return a list, after having read it in pages as well, and counted it."""
+    """Return a list, after checking it against its pages and its count."""
     listed, count = getattr(here.queries, what), getattr(here.queries, f"count_{what}")
     whole = [dict(row) for row in await listed("acme", wanted, 0, None)]
     pages = [dict(row) for skip in range(0, len(whole) + 7, 7) for row in await listed("acme", wanted, skip, 7)]
@@ -92,7 +92,6 @@ async def asked(here: Deployment, what: str, wanted: Filter) -> list[Any]:
 def test_lists_and_counts_are_the_same_over_one_partition_and_over_four(
     what: str, both: tuple[Deployment, Deployment]
 ) -> None:
-    """Every filter, whole and in pages: by time of creation, then id; the pages together are the list."""
 
     async def compared() -> int:
         total = 0
@@ -115,7 +114,6 @@ def test_lists_and_counts_are_the_same_over_one_partition_and_over_four(
 
 @pytest.mark.parametrize("what", ["memories", "messages"])
 def test_equal_timestamps_in_several_partitions_are_ordered_by_id(what: str) -> None:
-    """So pages neither repeat nor leave out a row."""
 
     async def compared() -> None:
         here = await filled(4, ties=True)
@@ -126,7 +124,6 @@ def test_equal_timestamps_in_several_partitions_are_ordered_by_id(what: str) -> 
 
 
 def test_erased_items_appear_in_no_list_or_count(both: tuple[Deployment, Deployment]) -> None:
-    """Of any filter, in any partition."""
 
     async def asked(here: Deployment) -> None:
         gone = set(here.ids["memory"][:60:9])
@@ -141,7 +138,6 @@ def test_erased_items_appear_in_no_list_or_count(both: tuple[Deployment, Deploym
 
 
 def test_items_are_found_by_id_only_in_their_own_tenant(both: tuple[Deployment, Deployment]) -> None:
-    """A foreign tenant's id, another user's space, or no id at all: nothing."""
 
     async def asked(here: Deployment) -> None:
         queries = here.queries
@@ -168,7 +164,6 @@ def test_items_are_found_by_id_only_in_their_own_tenant(both: tuple[Deployment, 
 
 
 def test_spaces_are_listed_over_all_partitions(both: tuple[Deployment, Deployment]) -> None:
-    """A user's own, in order of creation, with their total; by key, the one that has it."""
 
     async def asked(here: Deployment) -> list[Any]:
         answers: list[Any] = []
@@ -187,7 +182,6 @@ def test_spaces_are_listed_over_all_partitions(both: tuple[Deployment, Deploymen
 
 
 def test_sessions_and_events_are_read_in_their_spaces_partition(both: tuple[Deployment, Deployment]) -> None:
-    """Filters, last n, types; a page says how many there are."""
 
     async def asked(here: Deployment) -> None:
         queries, space, session = here.queries, here.ids["space"][0], here.ids["session"][0]
@@ -223,7 +217,6 @@ def test_sessions_and_events_are_read_in_their_spaces_partition(both: tuple[Depl
 
 
 def test_credentials_and_policies_are_found_in_any_partition(both: tuple[Deployment, Deployment]) -> None:
-    """A client by its id over all tenants, a policy also where none was ever set."""
 
     async def asked(here: Deployment) -> None:
         found = [row["tenant"] for n in range(3) if (row := await here.queries.find_client(f"client{n}", bool))]
@@ -238,7 +231,6 @@ def test_credentials_and_policies_are_found_in_any_partition(both: tuple[Deploym
 
 
 def test_has_reached_uses_each_partitions_checkpoint(both: tuple[Deployment, Deployment]) -> None:
-    """Each partition by its own checkpoint; a store that was lost has reached nothing."""
 
     async def asked(here: Deployment) -> None:
         for where, (sequencing, _) in here.workers.items():

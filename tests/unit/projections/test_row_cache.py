@@ -1,4 +1,4 @@
-"""What a store answers from memory: never anything that a finished commit has changed or taken away."""
+"""The row cache never returns data that a finished commit has changed or removed."""
 
 from __future__ import annotations
 
@@ -24,10 +24,9 @@ CREATED: Sequence[Op] = (Put(KEY, {"id": "t-1"}), Rank(KEY, "credential", INDEX,
 
 
 class Opened:
-    """A store that remembers, and how often its tables are read."""
+    """A caching store that counts its table reads."""
 
     def __init__(self, folder: Path) -> None:
-        """Open it, with one token."""
         self.reads = 0
         self.store = SqliteStore(lambda: connect(folder / "m.db", durable=False), RowCache(("token",)))
         read = self.store._read
@@ -53,14 +52,13 @@ class Opened:
 
 @pytest.fixture
 def opened(tmp_path: Path) -> Any:
-    """Give an open store."""
     found = Opened(tmp_path)
     yield found
     asyncio.run(found.store.close())
 
 
 def test_a_revoked_credential_is_gone_from_the_cache_by_the_next_request(opened: Opened) -> None:
-    """It is read once, also while others write, and asked for again as soon as it has changed."""
+    """It is read from the table once, even during other writes, and again only after it changes."""
     assert opened.page() == [(1, KEY, {"id": "t-1"})]
     before = opened.reads
     opened.apply(Put("acme/memory/m", {"text": "something else"}))
@@ -75,7 +73,7 @@ def test_a_revoked_credential_is_gone_from_the_cache_by_the_next_request(opened:
 def test_a_credential_that_is_revoked_while_it_is_read_is_not_cached(
     opened: Opened, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The request under way may still pass; the next one does not."""
+    """The current request may still pass, but the next one does not."""
     read = opened.store._read_page
 
     async def interrupted(*asked: Any) -> Any:
@@ -107,7 +105,6 @@ def test_cached_rows_reflect_the_last_batch(opened: Opened, monkeypatch: pytest.
 
 
 def test_cleared_views_are_cleared_in_memory_too(opened: Opened) -> None:
-    """They are filled anew from the log."""
     assert opened.page()
     opened.store.clear()
     assert opened.page() == []

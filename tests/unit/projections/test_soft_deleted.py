@@ -1,7 +1,7 @@
-"""A session that was soft-deleted comes back under no race: replayed, restored, rebuilt, late or repeated.
+"""A soft-deleted session never reappears after a replay, restore, rebuild, late write or retry.
 
-Its events go by their session: the face reads that first, and `tests/system/erasure/test_soft_deleted.py` tries every
-route.
+Its events are hidden with it, because the gateway reads the session first. `tests/system/erasure/test_soft_deleted.py`
+tries every route.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ pytestmark = pytest.mark.unit
 
 
 class Scene:
-    """A session of two events in a space, projected; then deleted, and not yet projected."""
+    """A projected session with two events, whose deletion is not projected yet."""
 
     def __init__(self) -> None:
         self.line = Pipeline()
@@ -56,7 +56,7 @@ class Scene:
         self.line.say(delete_session(self.space, self.session))
 
     def list_hidden(self, store: MemoryStore) -> bool:
-        """Tell whether no read of the views shows it."""
+        """Return whether the session is hidden from every read."""
 
         async def read() -> list[Any]:
             queries = StoreQueries(store)
@@ -70,7 +70,7 @@ class Scene:
         return not any(asyncio.run(read()))
 
     def refused(self) -> None:
-        """Expect that nothing can be written to it."""
+        """Assert that every write to the session is rejected."""
         for command in (
             append_events(self.space, self.session, event("three")),
             update_events(self.space, self.session, change(0, "else")),
@@ -83,12 +83,11 @@ class Scene:
 
 @pytest.fixture
 def scene() -> Scene:
-    """Give a scene of its own to each test."""
     return Scene()
 
 
 def projected(scene: Scene, store: MemoryStore) -> MemoryStore:
-    """Bring a store up to the log's end with a projector of its own."""
+    """Project the whole log into a store, with a new projector."""
     projector = Projector(scene.line.log, store)
 
     async def whole() -> None:
@@ -100,7 +99,6 @@ def projected(scene: Scene, store: MemoryStore) -> MemoryStore:
 
 
 def test_a_soft_deleted_session_is_hidden_from_reads_and_rejects_writes(scene: Scene) -> None:
-    """As soon as the fact is projected; before, the face does not answer."""
     assert not scene.list_hidden(scene.line.store)
     scene.line.project()
     assert scene.list_hidden(scene.line.store)
@@ -108,20 +106,19 @@ def test_a_soft_deleted_session_is_hidden_from_reads_and_rejects_writes(scene: S
 
 
 def test_a_rebuild_keeps_the_session_hidden(scene: Scene) -> None:
-    """Of the whole log, and of the compacted one."""
     assert scene.list_hidden(projected(scene, MemoryStore()))
     scene.line.log.compact(0)
     assert scene.list_hidden(projected(scene, MemoryStore()))
 
 
 def test_restored_older_views_hide_the_session_once_they_catch_up(scene: Scene) -> None:
-    """A store that was restored catches up; it is asked only then, as its checkpoint is behind."""
+    """A restored store is not queried until its checkpoint has caught up."""
     assert not scene.list_hidden(scene.views)
     assert scene.list_hidden(projected(scene, scene.views))
 
 
 def test_a_stale_projector_does_not_bring_the_session_back(scene: Scene) -> None:
-    """It applies the facts from before once more, and is told that they are there."""
+    """It applies the earlier facts again, and the store reports that it already has them."""
     scene.line.project()
     asyncio.run(scene.zombie.step())
     assert scene.list_hidden(scene.line.store)
@@ -129,7 +126,7 @@ def test_a_stale_projector_does_not_bring_the_session_back(scene: Scene) -> None
 
 @pytest.mark.parametrize("state", ["none", "of the beginning", "of before"])
 def test_a_restarted_sequencer_still_rejects_writes_to_the_session(scene: Scene, state: str) -> None:
-    """With a snapshot of before the deletion, an older one, or none: it replays to the end first."""
+    """Whatever snapshot it starts from, it first replays to the end of the log."""
     found = {"none": MemorySnapshot(KEY), "of the beginning": scene.snapshot, "of before": scene.saved}[state]
     sequencing = SequencerLoop(scene.line.log, lambda: found, Rules())
     asyncio.run(sequencing.start())
@@ -140,7 +137,6 @@ def test_a_restarted_sequencer_still_rejects_writes_to_the_session(scene: Scene,
 
 
 def test_a_retried_write_returns_its_original_result_and_restores_nothing(scene: Scene) -> None:
-    """The first acceptance again, under its command's id: no fact, nothing to see."""
     line = scene.line
     records = asyncio.run(line.log.commands(0, 0, 100))
     before = len(line.facts())
@@ -157,7 +153,6 @@ def test_a_retried_write_returns_its_original_result_and_restores_nothing(scene:
 
 
 def test_the_sessions_key_is_free_for_a_new_session(scene: Scene) -> None:
-    """Which is another session, empty, and does not show the old one's events."""
     new = scene.line.say(create_session(scene.space, deduplication_key="k"))
     scene.line.project()
     assert new != scene.session

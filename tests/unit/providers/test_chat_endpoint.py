@@ -1,4 +1,4 @@
-"""A piece is read through endpoints that answer as real ones are reported to."""
+"""Extraction works with endpoints that behave as real ones are reported to."""
 
 import asyncio
 import json

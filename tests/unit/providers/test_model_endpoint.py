@@ -1,4 +1,4 @@
-"""Embeddings and chat reach their endpoints by the same rules, and outlast whatever these do."""
+"""Embeddings and chat reach their endpoints by the same rules, and survive any behaviour of those endpoints."""
 
 import asyncio
 import json
@@ -52,7 +52,8 @@ def test_an_unknown_certificate_authority_is_reported_and_can_be_trusted(post, t
 
 def test_a_proxy_is_used_if_allowed(post, monkeypatch):
     with served(answer_with(None)) as proxy, served(answer_with("direct")) as url:
-        monkeypatch.setattr("mnemolog.http_client._find_proxy", lambda _: proxy)  # It would spare this machine.
+        # The real function bypasses the proxy for localhost.
+        monkeypatch.setattr("mnemolog.http_client._find_proxy", lambda _: proxy)
         assert post(url)[1].body == f"{url}/route"
         assert post(url, proxies=False)[1].body == "direct"
 

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.unit
 
 
 class Endpoint(HashingEmbedder):
-    """Counts its texts, can be away, and can serve another model under its name."""
+    """Counts its texts, can be unavailable, and can serve another model under the same name."""
 
     model = "api:any"
     count, sign, is_away = 0, 1, False

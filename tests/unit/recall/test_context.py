@@ -1,4 +1,4 @@
-"""The block of a context: its budget, its passages, and what stored text can do to it."""
+"""A context block: its budget, its passages, and its protection against stored text."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""With the real model, a context has what anybody would expect: statements, and the right entries of a log."""
+"""With the real model, a context contains the expected statements and the right entries of a log."""
 
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
@@ -56,7 +56,7 @@ def recall(memory, query, **options):
 
 
 def recall_without_recent(memory, query):
-    """Return the matches and the statements. In so short a history, recent messages would bring every line."""
+    """Return only matches and statements. In such a short history, recent messages would include every line."""
     request = get_context(query, now=NOW, recent_messages=False)
     return [item.text for item in memory.send(request).items]
 

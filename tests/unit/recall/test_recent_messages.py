@@ -1,4 +1,4 @@
-"""With the real model, what was said last fills a context's spare room, and brings no hidden text back."""
+"""With the real model, recent messages fill a context's spare room, but never bring back hidden text."""
 
 from itertools import product
 

@@ -1,4 +1,4 @@
-"""Which candidates have a reason to be in a prompt."""
+"""Which candidates are relevant enough for a prompt."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""How near a turn is to small talk, and whether the stored centres are current."""
+"""How close a turn is to small talk, and whether the stored centres are current."""
 
 import json
 

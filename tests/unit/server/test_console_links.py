@@ -19,7 +19,6 @@ def _code(link: str) -> str:
 
 
 def test_a_link_works_only_once(tmp_path: Path) -> None:
-    """For the tenant that it was made for."""
     links = Links(tmp_path)
     code = _code(links.link("http://server", "acme"))
     assert not [file for file in tmp_path.rglob("*") if file.is_file() and code in file.name + file.read_text()]
@@ -27,7 +26,7 @@ def test_a_link_works_only_once(tmp_path: Path) -> None:
 
 
 def test_a_link_expires_after_ten_minutes(tmp_path: Path) -> None:
-    """What is too old is removed when the next one is made."""
+    """Expired links are removed when the next one is created."""
     at = MINUTE
     links = Links(tmp_path, lambda: at)
     first, second, third = (_code(links.link("http://server", name)) for name in "abc")

@@ -1,4 +1,4 @@
-"""Web pages of others: none may read an answer, but those that a setting names."""
+"""Only the origins named in a setting may read responses from a web page."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PAGE = "https://app.example"
 
 
 def asked(cors: str, method: str, **headers: str) -> httpx.Response:
-    """Ask as a browser does for a page."""
+    """Send a request as a browser would for another origin."""
     app = allow_origins(PlainTextResponse("answer"), Settings(cors=cors))
     named = {name.replace("_", "-"): value for name, value in headers.items()}
 
@@ -29,12 +29,10 @@ def asked(cors: str, method: str, **headers: str) -> httpx.Response:
 
 
 def test_no_cors_header_is_sent_without_the_setting() -> None:
-    """A browser keeps an answer from a page that it does not name."""
     assert "access-control-allow-origin" not in asked("", "GET").headers
 
 
 def test_an_allowed_origin_may_send_a_credential() -> None:
-    """Its browser asks first whether it may; others' pages are not named."""
     preflight = {"access_control_request_method": "PATCH", "access_control_request_headers": "authorization"}
     first = asked(f"{PAGE}/, http://localhost:3000", "OPTIONS", **preflight)
     assert (first.status_code, first.headers["access-control-allow-origin"]) == (200, PAGE)
@@ -48,6 +46,6 @@ def test_an_allowed_origin_may_send_a_credential() -> None:
     "options", [{"cors": "app.example"}, {"cors": "https://a.example/x"}, {"cors": "*", "no_auth": True}]
 )
 def test_invalid_or_unsafe_origins_are_rejected(options: dict[str, object]) -> None:
-    """So is letting every page in where nobody is asked who he is."""
+    """Allowing every origin without authentication is also rejected."""
     with pytest.raises(BadConfiguration, match="MNEMOLOG_CORS"):
         load(options)

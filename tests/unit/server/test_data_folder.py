@@ -1,4 +1,4 @@
-"""A data folder: one process sequences it, its key is its owner's and stays, and errors say what to do."""
+"""A data folder has one sequencing process and a private, stable key, and its errors say what to do."""
 
 from __future__ import annotations
 
@@ -37,14 +37,13 @@ sys.stdin.read()
 
 
 def other_process(folder: FolderFiles) -> subprocess.Popen[str]:
-    """Start a process that takes the folder's lock, and holds it until its input ends; it ends at once if it cannot."""
+    """Start a process that holds the folder's lock until its input ends, or exits if it cannot get the lock."""
     command = [sys.executable, "-c", _HOLD, str(folder.path / "sequencing.lock")]
     pipe = subprocess.PIPE
     return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, text=True)
 
 
 def test_the_lock_has_one_holder(tmp_path: Path) -> None:
-    """A second holder is refused, in this process too, until the first lets go."""
     folder = FolderFiles(tmp_path)
     first, second = SequencingLock(folder), SequencingLock(folder)
     assert first.acquire()
@@ -57,7 +56,6 @@ def test_the_lock_has_one_holder(tmp_path: Path) -> None:
 
 
 def test_another_process_cannot_take_a_held_lock(tmp_path: Path) -> None:
-    """What this process holds, no other can take."""
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder), other_process(folder) as process:
         assert process.communicate()[0] == ""
@@ -65,7 +63,7 @@ def test_another_process_cannot_take_a_held_lock(tmp_path: Path) -> None:
 
 
 def test_the_lock_is_released_when_its_process_dies(tmp_path: Path) -> None:
-    """However the other process ends, its lock is free then: no stale file keeps a server from starting."""
+    """A stale lock file must not keep a server from starting."""
     folder = FolderFiles(tmp_path)
     with other_process(folder) as process:
         assert process.stdout is not None
@@ -79,7 +77,6 @@ def test_the_lock_is_released_when_its_process_dies(tmp_path: Path) -> None:
 
 
 def test_a_second_server_gets_an_error_that_names_the_folder(tmp_path: Path) -> None:
-    """The error names the folder and the option; the holder keeps the lock, and lets go at its end."""
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         with (
@@ -93,7 +90,6 @@ def test_a_second_server_gets_an_error_that_names_the_folder(tmp_path: Path) -> 
 
 
 def test_the_token_key_is_private_and_stable(tmp_path: Path) -> None:
-    """32 bytes, mode 0600 whatever the umask, the same at every start, another in every folder."""
     before = os.umask(0)
     try:
         key = FolderFiles(tmp_path / "a").token_key()
@@ -108,7 +104,6 @@ def test_the_token_key_is_private_and_stable(tmp_path: Path) -> None:
 
 
 def test_an_interrupted_key_creation_leaves_no_partial_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process that dies while it makes the key leaves none: the next one makes its own."""
 
     def dies(count: int) -> bytes:
         raise KeyboardInterrupt
@@ -122,14 +117,12 @@ def test_an_interrupted_key_creation_leaves_no_partial_key(tmp_path: Path, monke
 
 
 def test_a_missing_folder_is_created_with_its_parents(tmp_path: Path) -> None:
-    """With the folders above it; one that is there is taken as it is."""
     deep = tmp_path / "a" / "b"
     assert FolderFiles(deep).database == deep / "mnemolog.db"
     assert FolderFiles(deep).path.is_dir()
 
 
 def test_the_error_names_a_folder_that_cannot_be_created(tmp_path: Path) -> None:
-    """A file in its place or above it is an error with the path and the option."""
     file = tmp_path / "file"
     file.write_text("no folder")
     for path in (file, file / "below"):
@@ -140,7 +133,7 @@ def test_the_error_names_a_folder_that_cannot_be_created(tmp_path: Path) -> None
 def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What its server commits while it is measured lies in the write-ahead log, and not yet in the file."""
+    """A commit made during the size check is in the write-ahead log, but not yet in the file."""
     folder = FolderFiles(tmp_path)
     server = folder.log()
     with closing(folder.connection()) as database:
@@ -157,9 +150,8 @@ def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
 
 
 def test_the_error_names_a_folder_that_cannot_be_written(tmp_path: Path) -> None:
-    """Where the system refuses the lock or the key, for whatever reason, a sentence says what to look at."""
     folder = FolderFiles(tmp_path / "data")
-    folder.path.rmdir()  # as root, nothing else is refused
+    folder.path.rmdir()  # root could write despite any permissions
     for write in (SequencingLock(folder).acquire, folder.token_key):
         with pytest.raises(
             Unavailable, match=rf"the data folder {re.escape(str(folder.path))} cannot be written .*check its owner"
@@ -168,7 +160,6 @@ def test_the_error_names_a_folder_that_cannot_be_written(tmp_path: Path) -> None
 
 
 def test_the_error_names_an_invalid_database_file(tmp_path: Path) -> None:
-    """A folder in its place is said to be unwritable, foreign bytes to be none of ours."""
     (tmp_path / "a" / "mnemolog.db").mkdir(parents=True)
     with pytest.raises(Unavailable, match=r"the data folder .* cannot be written"):
         FolderFiles(tmp_path / "a").log()

@@ -1,4 +1,4 @@
-"""A request that is begun and not ended is not kept for ever; one that comes whole is never cut."""
+"""An incomplete request times out, and a complete one is never cut off."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def echo(scope: Scope, receive: Receive, send: Send) -> None:
 
 
 def served(story: Callable[[Streams, list[Heads]], Awaitable[None]]) -> None:
-    """Run a story over one connection to a server of its own, within 20 seconds."""
+    """Run a scenario over one connection to a new server, within 20 seconds."""
 
     async def run() -> None:
         config = uvicorn.Config(echo, http=Heads, log_config=None, lifespan="off")
@@ -54,7 +54,6 @@ def served(story: Callable[[Streams, list[Heads]], Awaitable[None]]) -> None:
 
 @pytest.mark.parametrize("sent", [0, 10, len(WHOLE) - 4, len(WHOLE) - 1])
 def test_an_incomplete_request_times_out(sent: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing sent, half a head, a head alone, half a body: the connection is ended from this side."""
     for name, seconds in (("HEAD_SECONDS", 0.05), ("BODY_SECONDS", 0.06), ("_KEEP_ALIVE_SECONDS", 0.07)):
         monkeypatch.setattr(http_server, name, seconds)
 
@@ -67,7 +66,6 @@ def test_an_incomplete_request_times_out(sent: int, monkeypatch: pytest.MonkeyPa
 
 
 def test_no_deadline_runs_between_complete_requests() -> None:
-    """Also where one comes in pieces; the answer to each is whole."""
 
     async def story(streams: Streams, made: list[Heads]) -> None:
         reader, writer = streams

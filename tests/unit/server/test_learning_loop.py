@@ -1,4 +1,4 @@
-"""The extraction worker on a real folder, with a model of our own: what it finds is kept once, whatever goes wrong."""
+"""The extraction worker on a real folder, with a fake model: findings are stored exactly once despite failures."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def story(tmp_path: Path) -> Iterator[Story]:
 
 
 def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story) -> None:
-    """Completing it would hide it. The model is not asked again, and the release lets it go."""
+    """Completing it would hide it. The model is not asked again, and it completes once the hold is released."""
 
     async def run() -> None:
         hold = await story.say(sample_commands.hold_person("p1", slot_of("acme")))
@@ -56,7 +56,6 @@ def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story
 
 
 def test_findings_are_stored_with_their_source_events(story: Story) -> None:
-    """By the space's instructions and model, for the strategy's agent; then the session is done."""
 
     async def told() -> None:
         space, session = await story.session()
@@ -80,7 +79,6 @@ def test_findings_are_stored_with_their_source_events(story: Story) -> None:
 
 
 def test_a_long_session_is_read_in_pieces(story: Story) -> None:
-    """Each with its own events; what is found in several is kept once, and by default the session is hidden then."""
 
     async def told() -> None:
         space, session = await story.session(softDelete=None)
@@ -104,12 +102,12 @@ def test_a_long_session_is_read_in_pieces(story: Story) -> None:
 
 
 def babbles(content: object) -> models.Reply:
-    """Return a reply with a content that was not asked for."""
+    """Return a reply with unexpected content."""
     return lambda handler: models.said(handler, content)
 
 
 def drips(handler: BaseHTTPRequestHandler) -> None:
-    """Answer without an end, a byte at a time."""
+    """Send an endless response, one byte at a time."""
     handler.send_response(200)
     handler.end_headers()
     while True:
@@ -133,7 +131,7 @@ WRONG: dict[str, models.Reply] = {
 
 @pytest.mark.parametrize("how", WRONG)
 def test_a_failing_model_causes_no_loss_or_duplicates(story: Story, how: str) -> None:
-    """The session waits, for longer than until the next look; another try finds everything."""
+    """The session backs off beyond the next poll, and a later attempt finds everything."""
 
     async def told() -> None:
         space, _ = await story.session()
@@ -152,7 +150,7 @@ def test_a_failing_model_causes_no_loss_or_duplicates(story: Story, how: str) ->
 
 @pytest.mark.parametrize("after", [1, 2, 3])
 def test_an_interrupted_attempt_is_replaced_by_the_next(story: Story, after: int) -> None:
-    """Although the model says something else the second time, and less."""
+    """The model returns different and fewer findings the second time."""
 
     async def told() -> None:
         await story.session()
@@ -163,7 +161,7 @@ def test_an_interrupted_attempt_is_replaced_by_the_next(story: Story, after: int
             nonlocal left
             left -= 1
             if left < 0:
-                raise Unavailable("killed")  # noqa: EM101 -- nobody reads it
+                raise Unavailable("killed")  # noqa: EM101 -- never shown
             return await story.core.commands.propose(envelopes)
 
         assert await story.new_worker(dies).learn_due([0]) == 0
@@ -176,7 +174,6 @@ def test_an_interrupted_attempt_is_replaced_by_the_next(story: Story, after: int
 
 
 def test_only_one_of_two_concurrent_workers_stores_its_findings(story: Story) -> None:
-    """They ask at the same time, and are told different things."""
 
     async def told() -> None:
         await story.session()
@@ -198,7 +195,6 @@ def test_only_one_of_two_concurrent_workers_stores_its_findings(story: Story) ->
 
 
 def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) -> None:
-    """Its user wanted it to be gone."""
 
     async def told() -> None:
         space, session = await story.session()

@@ -1,4 +1,4 @@
-"""Who is asking: tokens are given to whom they belong, open what is theirs, and stop working when they should."""
+"""Tokens are issued to the right clients, grant only their access, and stop working when they should."""
 
 from __future__ import annotations
 

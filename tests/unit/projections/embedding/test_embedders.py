@@ -1,4 +1,4 @@
-"""The embedders: windows, order, equality with sentence-transformers, meaning, and no network for our own model."""
+"""The embedders: windows, order, agreement with sentence-transformers, meaning, and offline loading."""
 
 from __future__ import annotations
 
@@ -66,13 +66,13 @@ def onnx(exported_models: Path) -> OnnxEmbedder:
 
 @pytest.fixture(scope="module")
 def integers(exported_models: Path) -> OnnxEmbedder:
-    """Load its graph in integers once."""
+    """Load its int8 graph once."""
     return OnnxEmbedder(folder_for(DEFAULT_MODEL, exported_models), integers=True)
 
 
 @pytest.fixture(params=["minilm", "onnx", "integers", "hashing"])
 def embedder(request: pytest.FixtureRequest) -> Embedder:
-    """Give each embedder."""
+    """Provide each embedder."""
     if request.param == "hashing":
         return HashingEmbedder()
     return request.getfixturevalue(request.param)  # type: ignore[no-any-return]
@@ -80,7 +80,7 @@ def embedder(request: pytest.FixtureRequest) -> Embedder:
 
 @pytest.fixture(params=["minilm", "onnx"])
 def real(request: pytest.FixtureRequest) -> Embedder:
-    """Give the default model on PyTorch and on ONNX Runtime."""
+    """Provide the default model on PyTorch and on ONNX Runtime."""
     return request.getfixturevalue(request.param)  # type: ignore[no-any-return]
 
 
@@ -95,7 +95,6 @@ def rows(embedder: Embedder, texts: Sequence[str]) -> np.ndarray[Any, np.dtype[n
 
 
 def test_every_row_is_a_normalised_float32_vector(embedder: Embedder) -> None:
-    """Whatever the text, also none, blanks, symbols, other scripts: length 1, no NaN, the stated dimension."""
     texts = ["", " ", "\n\t", "!!!", "\U0001f600", "日本語のテキスト", "x", long_text(500), "\x00", "a" * 5_000]
     vectors = embedder.embed(texts)
     assert len(vectors) == len(texts)
@@ -107,12 +106,11 @@ def test_every_row_is_a_normalised_float32_vector(embedder: Embedder) -> None:
 
 
 def test_an_empty_batch_gives_an_empty_list(embedder: Embedder) -> None:
-    """An empty batch is answered with an empty list."""
     assert list(embedder.embed([])) == []
 
 
 def test_vectors_are_returned_in_the_order_of_their_texts(embedder: Embedder) -> None:
-    """Sorting by length and embedding equal texts once do not show: each row is its own text's."""
+    """Internally, texts are sorted by length and duplicates are embedded once."""
     texts = ["short", long_text(400), "a little longer than short", "short", long_text(40), "", long_text(400)]
     together = rows(embedder, texts)
     alone = np.concatenate([rows(embedder, [text]) for text in texts])
@@ -122,7 +120,6 @@ def test_vectors_are_returned_in_the_order_of_their_texts(embedder: Embedder) ->
 
 
 def test_concurrent_threads_get_the_same_vectors(embedder: Embedder) -> None:
-    """Queries and indexing may embed at the same time, long texts among them."""
     texts = [*SENTENCES, long_text(300), ""]
     wanted = rows(embedder, texts)
     differences: list[float] = []
@@ -142,7 +139,6 @@ def test_concurrent_threads_get_the_same_vectors(embedder: Embedder) -> None:
 def test_a_text_that_fits_the_window_gets_the_same_vector_as_in_sentence_transformers(
     minilm: SentenceTransformerEmbedder, real: Embedder
 ) -> None:
-    """Up to the window's last token the vector equals `encode(normalize_embeddings=True)` within 1e-5."""
     texts = [*SENTENCES, "", "  padded  ", "Ünïcödé and CAPITALS", *(long_text(n, n) for n in (5, 60, 150, 190))]
     texts.append("word " * 254)  # with its two special tokens it fills the window of 256
     wanted = minilm._model.encode(texts, normalize_embeddings=True, show_progress_bar=False)
@@ -152,14 +148,13 @@ def test_a_text_that_fits_the_window_gets_the_same_vector_as_in_sentence_transfo
 def test_a_batch_larger_than_a_micro_batch_gives_the_same_vectors(
     minilm: SentenceTransformerEmbedder, real: Embedder
 ) -> None:
-    """More texts and windows than go through the model at once are answered like few."""
     texts = [f"note {n} about {WORDS[n % len(WORDS)]}" for n in range(130)]
     wanted = minilm._model.encode(texts, normalize_embeddings=True, show_progress_bar=False)
     assert np.abs(rows(real, texts) - wanted).max() < 1e-5
 
 
 def test_a_long_text_is_the_normalised_mean_of_its_windows(real: Embedder) -> None:
-    """Windows of 254 tokens, the next 222 further on: checked with windows made here, by hand."""
+    """Windows have 254 tokens and a stride of 222. The expected windows are built by hand."""
     text = "alpha " * 254 + "beta " * 222 + "gamma " * 100
     words = text.split()
     windows = [" ".join(words[start : start + 254]) for start in (0, 222, 444)]
@@ -169,7 +164,6 @@ def test_a_long_text_is_the_normalised_mean_of_its_windows(real: Embedder) -> No
 
 
 def test_the_end_of_a_long_text_affects_its_vector(real: Embedder) -> None:
-    """What stands far behind the window changes the vector: nothing is cut silently."""
     start = long_text(400)
     one, other, cut = rows(real, [start + " The cat sleeps. " * 30, start + " Quarterly revenue fell. " * 30, start])
     assert float(one @ other) < 0.99
@@ -177,7 +171,6 @@ def test_the_end_of_a_long_text_affects_its_vector(real: Embedder) -> None:
 
 
 def test_equal_texts_are_embedded_once(minilm: SentenceTransformerEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A hundred equal texts cost one."""
     seen: list[int] = []
     encode = minilm._encode
 
@@ -191,7 +184,6 @@ def test_equal_texts_are_embedded_once(minilm: SentenceTransformerEmbedder, monk
 
 
 def test_equal_texts_are_embedded_once_by_the_export_too(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A hundred equal texts cost one."""
     seen: list[int] = []
     forward = onnx._forward
 
@@ -205,7 +197,6 @@ def test_equal_texts_are_embedded_once_by_the_export_too(onnx: OnnxEmbedder, mon
 
 
 def test_a_query_finds_a_related_text_without_a_shared_word(real: Embedder) -> None:
-    """The guide's example: 'Sky illumination' is nearest to 'Clouds block sunlight', at about 0.52."""
     matrix = rows(real, SENTENCES)
     similarities = matrix @ rows(real, ["Sky illumination"])[0]
     assert SENTENCES[int(similarities.argmax())] == "Clouds block sunlight"
@@ -214,13 +205,11 @@ def test_a_query_finds_a_related_text_without_a_shared_word(real: Embedder) -> N
 
 
 def test_the_model_name_includes_its_revision(real: Embedder) -> None:
-    """The default model is named with a version of its own, and has 384 dimensions."""
     assert real.model == "all-MiniLM-L6-v2@0.1.0"
     assert real.dimension == 384
 
 
 def test_a_folder_can_be_loaded_as_a_model_and_is_identified_by_its_digest(minilm: SentenceTransformerEmbedder) -> None:
-    """A path loads the same weights to the same vectors; its revision is a digest, the same every time."""
     path = str(folder_of(DEFAULT_MODEL))
     local = SentenceTransformerEmbedder(path, device="cpu")
     name, _, revision = local.model.rpartition("@")
@@ -247,7 +236,7 @@ print(len(SentenceTransformerEmbedder().embed(["no network"])[0]))
 
 
 def test_importing_is_cheap_and_loading_uses_no_network(pytorch: None) -> None:
-    """The library comes with the first model; the default model loads with sockets shut and without a switch."""
+    """The library is imported only when the first model is loaded."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
         [sys.executable, "-c", OFFLINE], capture_output=True, text=True, cwd=ROOT, env=environment, check=False
@@ -257,7 +246,7 @@ def test_importing_is_cheap_and_loading_uses_no_network(pytorch: None) -> None:
 
 
 def test_hashing_is_deterministic_and_reflects_only_spelling() -> None:
-    """The same vector in any process and version; shared words are near, unrelated ones are not."""
+    """The vector must be the same in every process and version."""
     hashing = HashingEmbedder()
     one, near, far = rows(hashing, ["user likes dark mode", "The user likes DARK mode!", "quarterly revenue fell"])
     assert float(one @ near) > 0.8
@@ -269,7 +258,7 @@ def test_hashing_is_deterministic_and_reflects_only_spelling() -> None:
 
 @pytest.mark.parametrize("query", ["dark mode preference", "dark mode " * 150], ids=["short", "long"])
 def test_a_query_does_not_wait_for_a_long_text(real: Embedder, query: str) -> None:
-    """Callers share the model: a query that comes while a book is embedded is answered before that is done."""
+    """Callers share the model, so a query must be able to overtake a book that is being embedded."""
     ended: list[str] = []
     begun = threading.Event()
 
@@ -292,7 +281,7 @@ def test_a_query_does_not_wait_for_a_long_text(real: Embedder, query: str) -> No
 
 
 def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other cores are left to others; of more texts, each core takes a few. One alone is everybody's work."""
+    """The other cores stay free. A larger batch is spread over the cores, and a single text uses all of them."""
     runs: list[tuple[str, int]] = []
 
     class Watched:
@@ -305,7 +294,7 @@ def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pyte
 
     monkeypatch.setattr(onnx, "_serial_session", Watched("one", onnx._serial_session))
     monkeypatch.setattr(onnx, "_parallel_session", Watched("all", onnx._parallel_session))
-    texts = [f"text {n + 100} about tea" for n in range(40)]  # Texts of other lengths would not share a lot.
+    texts = [f"text {n + 100} about tea" for n in range(40)]  # Texts of different lengths would not share a batch.
     onnx.embed(texts[:BATCH_TEXTS])
     assert runs == [("one", BATCH_TEXTS)]
     onnx.embed(texts[:1])
@@ -317,7 +306,6 @@ def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pyte
 
 
 def test_an_embedding_error_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody gets rows that were never filled."""
     inner, calls = onnx._serial_session, iter(range(99))
 
     class Failing:
@@ -335,14 +323,12 @@ def test_an_embedding_error_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypa
 def test_stepwise_embedding_spreads_the_work_evenly_over_the_cores(
     count: int, onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each core gets as many lots as the others, all of about one size. The others go on while the caller pauses."""
+    """The other cores keep working while the caller pauses."""
     sizes: list[int] = []
     monkeypatch.setattr(onnx, "_threads", 2)
     session = onnx._serial_session
 
     class Counting:
-        """Notes how many windows go through the model at once."""
-
         def run(self, names: Any, inputs: Any) -> Any:
             found = session.run(names, inputs)
             sizes.append(len(inputs["input_ids"]))
@@ -356,12 +342,12 @@ def test_stepwise_embedding_spreads_the_work_evenly_over_the_cores(
         until(lambda: sum(sizes) == count)
         assert list(steps) == []
     assert len(sizes) % 2 == 0
-    assert max(sizes) - min(sizes) < len(sizes)  # what is left over is missing in one of them
+    assert max(sizes) - min(sizes) < len(sizes)  # sizes differ only by the remainder
     assert sum(sizes) == count
 
 
 def test_closing_the_steps_stops_the_remaining_batches(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If a gradual call is given up, its helpers stop after their current batch."""
+    """When a stepwise call is abandoned, its helper threads stop after their current batch."""
     ran: list[int] = []
     session = onnx._serial_session
 

@@ -1,4 +1,4 @@
-"""The built-in models in integers: close to floats, alike in any batch, and chosen once for each machine."""
+"""The built-in models in int8: close to float32, independent of the batch, and chosen once per machine."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def integers(exported_models):
 
 @pytest.fixture
 def folder(exported_models, tmp_path):
-    """Return the default model as earlier versions prepare it: in floats alone."""
+    """Return the default model in float32 only, as earlier versions prepared it."""
     ignored = shutil.ignore_patterns(INTEGER_GRAPH, "trial-*")
     return shutil.copytree(
         folder_for(DEFAULT_MODEL, exported_models), folder_for(DEFAULT_MODEL, tmp_path), ignore=ignored

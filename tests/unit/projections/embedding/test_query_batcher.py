@@ -1,4 +1,4 @@
-"""Queries that are embedded together: each gets its own vector, none waits for others to come, one fails alone."""
+"""Batched queries each get their own vector, never wait for more to arrive, and fail independently."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.unit
 
 
 class Gate:
-    """An embedder that works while its gate is open, and remembers what came together."""
+    """An embedder that blocks while its gate is closed, and records its batches."""
 
     model = "gate@1"
     dimension = 1
@@ -27,7 +27,7 @@ class Gate:
             self.open.set()
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
-        """Return the number that each text is."""
+        """Return each text's numeric value as its vector."""
         self.calls.append(list(texts))
         self.entered.release()
         self.open.wait(10)
@@ -39,7 +39,7 @@ async def embed(batcher, text):
 
 
 async def busy(batcher: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.Task[Sequence[float]]]:
-    """Ask for each of these once the one before is being worked at."""
+    """Submit each text once the previous one is being embedded."""
     asked = []
     for text in texts:
         asked.append(asyncio.create_task(embed(batcher, text)))
@@ -48,7 +48,6 @@ async def busy(batcher: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.T
 
 
 def test_a_single_query_is_embedded_at_once() -> None:
-    """It goes through the model at once, by itself."""
 
     async def run() -> None:
         gate = Gate()
@@ -59,7 +58,6 @@ def test_a_single_query_is_embedded_at_once() -> None:
 
 
 def test_concurrent_queries_are_batched_and_each_gets_its_own_vector() -> None:
-    """Two calls may be under way; whoever comes then shares the next ones."""
 
     async def run() -> None:
         gate = Gate(is_open=False)
@@ -76,7 +74,6 @@ def test_concurrent_queries_are_batched_and_each_gets_its_own_vector() -> None:
 
 
 def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
-    """The others of its batch are answered, and so is whoever comes after."""
 
     async def run() -> None:
         gate = Gate(is_open=False)
@@ -94,7 +91,6 @@ def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
 
 
 def test_a_cancelled_query_is_not_embedded() -> None:
-    """A search that was given up leaves nothing to do, and disturbs nobody."""
 
     async def run() -> None:
         gate = Gate(is_open=False)
@@ -114,7 +110,7 @@ def test_a_cancelled_query_is_not_embedded() -> None:
 
 
 def test_a_long_query_is_embedded_in_its_own_batch() -> None:
-    """Short ones do not wait for its many windows."""
+    """Otherwise short queries would wait for its many windows."""
 
     async def run() -> None:
         gate = Gate(is_open=False)

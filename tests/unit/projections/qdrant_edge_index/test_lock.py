@@ -1,4 +1,4 @@
-"""The lock of the in-process index: readers beside each other, one writer alone, and no writer kept waiting."""
+"""The in-process index's lock allows concurrent readers or one writer, and does not starve writers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_readers_share_the_lock() -> None:
-    """Two that wait for each other inside both come out again."""
     sharing, both = ReadWriteLock(), threading.Barrier(2, timeout=10)
 
     def read() -> None:
@@ -28,7 +27,6 @@ def test_readers_share_the_lock() -> None:
 
 
 def test_a_writer_excludes_readers_and_other_writers() -> None:
-    """Neither a reader nor another writer ever sees the middle of its work."""
     sharing, seen = ReadWriteLock(), list[int]()
     pair = [0, 0]
 
@@ -54,7 +52,7 @@ def test_a_writer_excludes_readers_and_other_writers() -> None:
 
 
 def test_a_waiting_writer_goes_before_new_readers() -> None:
-    """Readers without end do not keep it out; after an error inside, the lock is free again."""
+    """The lock is also released after an error."""
     sharing, order = ReadWriteLock(), list[str]()
     inside, leave = threading.Event(), threading.Event()
 

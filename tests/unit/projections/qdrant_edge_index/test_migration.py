@@ -1,4 +1,4 @@
-"""The folders beside an in-process index, in which migrations make the indexes of other models."""
+"""The folders next to an in-process index, in which migrations build indexes for other models."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ pytestmark = pytest.mark.unit
 
 
 def made(folder: Path, model: str) -> Path:
-    """Make an index of a model in its place beside the one that counts."""
+    """Create an index for a model next to the active one."""
     place = locate_other_index(folder, Identity(model, 2))
     asyncio.run(EdgeVectors.open(place, model=model, dimension=2).close())
     return place
 
 
 def test_an_index_is_taken_over_even_if_its_models_path_has_changed(tmp_path: Path) -> None:
-    """A migration names the model's folder as its shell sees it, the server as its settings do."""
+    """The migration and the server may refer to the model's folder by different paths."""
     folder = tmp_path / "vectors"
     mark_ready(made(folder, "models/e5@0123456789ab"))
     assert not take_over(folder, Identity("/srv/models/e5@ba9876543210", 2))
@@ -43,7 +43,7 @@ def test_an_index_is_taken_over_even_if_its_models_path_has_changed(tmp_path: Pa
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make files for another user")
 def test_an_index_created_by_root_is_given_to_the_folders_owner(tmp_path: Path) -> None:
-    """Who migrates a service's folder with sudo need not know its user."""
+    """Someone who migrates a service's folder with sudo need not know the service's user."""
     os.chown(tmp_path, 65_534, 65_533)
     index = made(tmp_path / "vectors", "e5@0123456789ab")
     chown_to_folder_owner(index)
@@ -51,7 +51,7 @@ def test_an_index_created_by_root_is_given_to_the_folders_owner(tmp_path: Path) 
 
 
 def test_guarantee_7_an_index_that_is_never_taken_over_is_removed(tmp_path: Path) -> None:
-    """Days after it was ready, or begun if it never was; not while somebody works on it. The one that counts stays."""
+    """It is removed days after it was finished or started, unless it is in use. The active index is kept."""
     folder = tmp_path / "vectors"
     asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
     ready, begun, worked, fresh = (made(folder, f"{name}@1") for name in ("ready", "begun", "worked", "fresh"))
@@ -69,7 +69,7 @@ def test_guarantee_7_an_index_that_is_never_taken_over_is_removed(tmp_path: Path
 
 
 def test_an_index_that_an_older_version_serves_is_left_alone(tmp_path: Path) -> None:
-    """Its process knows no lock of ours: what the engine says of its own counts, and nothing is taken for damaged."""
+    """That version does not take our lock, so the engine's own lock must not be mistaken for damage."""
     folder = tmp_path / "vectors"
     asyncio.run(EdgeVectors.open(folder, model="old@1", dimension=2).close())
     older = engine.EdgeShard.load(str(folder / SHARD))

@@ -1,4 +1,4 @@
-"""What of a text is embedded."""
+"""Which part of a text is embedded."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_ordinary_text_is_embedded_unchanged() -> None:
-    """Up to four pages, in scripts without spaces too."""
     for text in (
         "",
         "likes tea",
@@ -22,7 +21,6 @@ def test_ordinary_text_is_embedded_unchanged() -> None:
 
 
 def test_base64_data_is_shortened_to_leave_room_for_the_words() -> None:
-    """And costs next to nothing."""
     picture = "iVBORw0KGgo" * 10_000
     lines = "\r\n".join(picture[at : at + 76] for at in range(0, len(picture), 76))
     for one in (picture, lines):
@@ -32,5 +30,4 @@ def test_base64_data_is_shortened_to_leave_room_for_the_words() -> None:
 
 
 def test_only_the_beginning_of_a_very_long_text_is_embedded() -> None:
-    """However long it is."""
     assert embedded_part("word " * 800_000) == "word " * 1_600

@@ -1,4 +1,4 @@
-"""What an owner's erasure hides, and the rows of what waits for erasure and of what is due."""
+"""What an owner's erasure hides, and the rows that track pending erasures and due work."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def index(story: Story, name: str) -> list[tuple[int, dict[str, Any]]]:
 
 
 def test_guarantee_7_an_erasure_hides_an_owner_in_every_read() -> None:
-    """By id, in lists, counts and filters, whole pages of what is left, at once; others and what came since stay."""
+    """Other owners' data and later writes stay visible."""
     story = given(add_memory("mine"), add_message("mine"), add_memory("theirs", invoker="bob"))
     story.when(erase_owner()).when(add_memory("since"))
     queries = StoreQueries(views(story))
@@ -100,7 +100,6 @@ def test_guarantee_7_a_newest_first_list_hides_data_that_is_being_erased(owner) 
 
 
 def test_hidden_entities_are_indexed_by_time_until_they_are_erased() -> None:
-    """Sessions, events, spaces, owners, large memories; nothing of it is left when all is erased."""
     story = given(create_space(), add_memory("small"))
     space = story.id("space")
     story.when(create_session(space)).when(append_events(space, story.id("session")))
@@ -158,7 +157,6 @@ def test_the_rules_of_0_10_0_erase_a_space_without_hiding_its_sessions() -> None
 
 
 def test_a_large_memory_and_a_large_event_stay_pending_until_their_last_range(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first range is not the end."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = given(create_space(), add_memory())
     memory, space = story.id("memory"), story.id("space")
@@ -175,7 +173,7 @@ def test_a_large_memory_and_a_large_event_stay_pending_until_their_last_range(mo
 
 
 def test_a_session_is_due_at_its_first_deadline_and_again_after_being_postponed() -> None:
-    """Events do not move it, a timer that was put off does; new strategies are looked at at once; fired, it is out."""
+    """Events do not move the deadline, but a postponed timer does. New strategies are checked immediately."""
     due = keys.due("soft_delete")
     story = given(create_space())
     created = story.when(create_session(story.id("space"), lifecycle_strategies=[IDLE])).facts[0].time
@@ -192,7 +190,6 @@ def test_a_session_is_due_at_its_first_deadline_and_again_after_being_postponed(
 
 
 def test_a_due_extraction_is_listed_until_it_is_completed() -> None:
-    """By when it became due."""
     strategy = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
     story = given(create_space())
     story.when(create_session(story.id("space"), lifecycle_strategies=[strategy]))
@@ -205,7 +202,7 @@ def test_a_due_extraction_is_listed_until_it_is_completed() -> None:
 
 
 def test_the_tenants_with_a_policy_are_listed_with_its_version() -> None:
-    """The retention worker goes from tenant to tenant."""
+    """The retention worker iterates over these tenants."""
     story = given(set_retention(memory_days=3), set_retention(message_days=None))
     ((_, row),) = index(story, keys.POLICIES)
     assert (row["tenant"], row["version"], row["memory_days"], row["message_days"]) == ("acme", 1, 3, None)

@@ -1,4 +1,4 @@
-"""Speakers, titles and what an answer was given are stored in the message, and erased with it."""
+"""Speakers, titles and an answer's sources are stored in the message, and erased with it."""
 
 import asyncio
 

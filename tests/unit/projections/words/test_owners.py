@@ -1,4 +1,4 @@
-"""What is kept of an owner's texts from one search to the next, compared with what is read anew."""
+"""An owner's texts, as cached between searches, are compared with a fresh read."""
 
 from __future__ import annotations
 
@@ -29,14 +29,12 @@ class Owner:
     """An owner's memories in a view, written as the projector writes them."""
 
     def __init__(self, seed: int) -> None:
-        """Start without memories."""
         self.store = MemoryStore()
         self.draws = random.Random(seed)
         self.ids: list[str] = []
         self.made = self.offset = 0
 
     async def write(self, *ops: Op) -> None:
-        """Change the view."""
         self.offset += 1
         await self.store.apply(0, self.offset - 1, ops, Checkpoint(self.offset, START))
 
@@ -47,7 +45,6 @@ class Owner:
         return {"content": words, "text_version": version, "metadata": metadata}
 
     async def add(self) -> None:
-        """Add a memory."""
         self.made += 1
         self.ids.append(f"01990000-0000-8000-8000-{self.made:012}")
         key = keys.memory(SCOPE.tenant, self.ids[-1])
@@ -60,7 +57,7 @@ class Owner:
         await self.write(Put(key, fields), Rescore(key, "changed", self.offset))
 
     async def something(self) -> None:
-        """Add, change or remove a memory; mostly add."""
+        """Add, change or remove a memory, mostly adding."""
         what = self.draws.random() if self.ids else 1.0
         if what < 0.05:
             await self.write(Drop(keys.memory(SCOPE.tenant, self.ids.pop(self.draws.randrange(len(self.ids))))))
@@ -86,7 +83,7 @@ async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
 
 @pytest.mark.parametrize("seed", range(scale_examples(3)))
 def test_a_cached_word_index_answers_like_a_fresh_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """To the last bit, however the texts came, changed and went, and with or without stored blocks."""
+    """The scores must be identical after any changes, with or without stored blocks."""
     monkeypatch.setattr("mnemolog.projections.words.blocks.BLOCK_ROWS", 100)
 
     async def story() -> None:
@@ -107,7 +104,7 @@ def test_a_cached_word_index_answers_like_a_fresh_one(seed: int, monkeypatch: py
 
 
 def test_replaced_texts_do_not_pile_up_in_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An agent may write the same memory again and again, and search in between."""
+    """An agent may update the same memory repeatedly, and search in between."""
     monkeypatch.setattr("mnemolog.projections.words.owners._MAX_CHANGED_ROWS", 20)
 
     async def story() -> None:
@@ -122,7 +119,7 @@ def test_replaced_texts_do_not_pile_up_in_the_cache(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_cancelled_search_does_not_corrupt_later_ones() -> None:
-    """Wherever it is when its caller goes: half-read texts are read again."""
+    """Wherever it is cancelled, partly read texts are read again."""
 
     async def story() -> None:
         owner = Owner(0)

@@ -1,4 +1,4 @@
-"""Terms: what makes two spellings of a word the same, in scripts with and without spaces."""
+"""Terms: which spellings of a word count as equal, in scripts with and without spaces."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.unit
 
 
 def kept(*lots: list[str]) -> TermIndex:
-    """Return texts that came in several lots."""
+    """Return an index of texts that were added in several batches."""
     texts = TermIndex()
     for lot in lots:
         texts.add(lot)
@@ -32,23 +32,21 @@ def kept(*lots: list[str]) -> TermIndex:
         ("กาแฟ", "ฉันชอบดื่มกาแฟ"),
         ("서울", "나는 서울에 산다"),
         ("Москва", "Живу в москве"),
-        ("ＡＢＣ", "abc"),  # noqa: RUF001 -- what is tested
+        ("ＡＢＣ", "abc"),  # noqa: RUF001 -- under test
     ],
 )
 def test_a_word_is_found_despite_differences_in_case_accents_width_and_endings(asked: str, said: str) -> None:
-    """Case, accents, width and endings differ; the text without the word has no score."""
     scores = kept(["Something else entirely 123", said]).scores(asked)
     assert scores[0] == 0 < scores[1]
 
 
 def test_equal_texts_have_equal_terms_however_they_are_encoded() -> None:
-    """Composed and decomposed characters are the same, and dots of Japanese are no accents."""
+    """Composed and decomposed characters are equal, but Japanese voicing marks are not treated as accents."""
     assert set(terms(["é"])) == set(terms(["e\u0301"]))
     assert set(terms(["が"])) == set(terms(["か\u3099"])) != set(terms(["か"]))
 
 
 def test_texts_added_in_batches_score_the_same_as_texts_added_at_once() -> None:
-    """Whatever was known before, the scores are the same to the last bit."""
     texts = [f"text {n} on {'tea' if n % 3 else 'coffee with 牛乳'} {'very ' * (n % 7)}" for n in range(50)]
     whole, grown = kept(texts), kept(texts[:20], texts[20:49], texts[49:])
     for query in ("tea", "coffee 牛", "text 49 very", "nothing"):
@@ -56,7 +54,6 @@ def test_texts_added_in_batches_score_the_same_as_texts_added_at_once() -> None:
 
 
 def test_rare_words_score_higher_and_the_best_come_first() -> None:
-    """Among texts of equal length, whoever has the word that few have is first; who has none is not there."""
     texts = ["my red car", "my red hat", "my old dog", "an odd cat"]
     assert select_best(kept(texts).scores("my hat"), 9) == [1, 0, 2]
     assert select_best(kept(texts).scores("my hat"), 1) == [1]

@@ -1,4 +1,4 @@
-"""A partition that is written to all the time is never idle, and forgets all the same (guarantee 7)."""
+"""Erasure makes progress even in a partition that is never idle (guarantee 7)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.unit
 
 
 class Busy(MemoryLog):
-    """A log to which somebody appends with every read of it."""
+    """A log that gets a new command with every read."""
 
     said = 0
 
@@ -41,17 +41,17 @@ class Busy(MemoryLog):
         return encode_command(Envelope(name, "acme", "client/x", slot, self.said.to_bytes(32, "big"), command))
 
     async def commands(self, partition: int, start: int, limit: int) -> list[CommandRecord]:
-        """Let another command come, and return what is there."""
+        """Append another command, and return the current ones."""
         await asyncio.sleep(0.001)
         await self.append(0, [self.record(sample_commands.add_memory("more"))])
         return list(await super().commands(partition, start, limit))
 
 
 def test_guarantee_7_an_erasure_finishes_although_commands_keep_arriving() -> None:
-    """A memory too large for one command is taken in ranges, to its closing `Erased`."""
+    """A memory too large for one command is erased in ranges, up to its closing `Erased`."""
 
     async def settled() -> None:
-        """Return at once: there is no group here."""
+        """Return immediately, because there is no consumer group."""
 
     async def story() -> None:
         log, snapshot = Busy(lambda: NOON, partitions=1), MemorySnapshot(KEY)

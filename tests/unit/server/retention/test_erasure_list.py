@@ -1,4 +1,4 @@
-"""The list of erasures, applied to a log as it was before: all of it goes, and nothing else."""
+"""Applying an erasure list to an earlier copy of the log erases everything listed, and nothing else."""
 
 from __future__ import annotations
 
@@ -48,32 +48,28 @@ class Records:
     """A log that holds these records."""
 
     def __init__(self, records: Sequence[FactRecord]) -> None:
-        """Number them."""
         self._records = [replace(record, offset=number) for number, record in enumerate(records)]
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return some of them."""
+        """Return a range of the records."""
         del partition
         return self._records[start : start + limit]
 
     async def end(self, partition: int) -> int:
-        """Return how many there are."""
         del partition
         return len(self._records)
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
-        """Return none."""
         del partition, start, limit
         return []
 
     async def bounds(self, partition: int) -> tuple[int, int]:
-        """Return that there are none."""
         del partition
         return 0, 0
 
 
 def test_data_hidden_by_an_unfinished_erasure_is_listed() -> None:
-    """An owner's erasure that has taken nothing yet names nobody, but each memory and message that it hides."""
+    """The list has each hidden memory and message, but not the owner's name."""
     story = given(add_memory("one"), add_memory("another's", agent="x"), add_message("two"))
     story.when(lambda s: update_memory(s.id("memory", 0), content="more"))
     story.when(erase_owner())
@@ -89,20 +85,19 @@ def test_data_hidden_by_an_unfinished_erasure_is_listed() -> None:
 
 
 class Meanwhile:
-    """A log of which everything hidden is taken, and gone from its files, when it has been asked so often."""
+    """A log in which all hidden data is erased and compacted after a given number of reads."""
 
     def __init__(self, line: Pipeline, asked: int, begun: CommandRecord) -> None:
-        """Take the command that begins it where the eraser does not by itself."""
+        """`begun` is the command that starts the erasure, if the eraser does not start it itself."""
         self._line, self._left, self._begun = line, asked, begun
         self.commands, self.bounds = line.log.commands, line.log.bounds
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return some of what is there now."""
+        """Return a range of the current facts."""
         await self._asked()
         return await self._line.log.facts(partition, start, limit)
 
     async def end(self, partition: int) -> int:
-        """Return where it ends now."""
         await self._asked()
         return await self._line.log.end(partition)
 
@@ -123,7 +118,7 @@ class Meanwhile:
 
 @pytest.mark.parametrize("asked", range(1, 7))
 def test_guarantee_7_a_list_includes_data_that_is_erased_while_the_list_is_written(asked: int, tmp_path: Path) -> None:
-    """At whatever moment the facts go that a list needs for their links: in a copy from before it finds them all."""
+    """The list needs these facts' links, and must be complete whenever they disappear."""
     line = Pipeline()
     line.say(add_memory("one"), add_memory("two"), add_message("three"))
     space = line.say(create_space())
@@ -142,7 +137,7 @@ def test_guarantee_7_a_list_includes_data_that_is_erased_while_the_list_is_writt
 
 @pytest.mark.parametrize("seed", [0, 1, 3])
 def test_guarantee_7_a_list_erases_exactly_the_data_that_was_erased_after_the_copy(seed: int, tmp_path: Path) -> None:
-    """For a random past, copied half way: in the copy, the list takes all of what it names and leaves the rest."""
+    """The copy is made halfway through a random history."""
     path, copy = tmp_path / "mnemolog.db", tmp_path / "copy" / "mnemolog.db"
     copy.parent.mkdir()
 

@@ -1,4 +1,4 @@
-"""The report of nights: what each sweep has deleted; whoever changes a line or takes one out is told on."""
+"""The nightly report records what each sweep deleted, and reveals changed or removed lines."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ pytestmark = pytest.mark.unit
 
 
 def test_each_night_is_reported_and_tampering_is_detected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Whole, it is 0; with a night changed or taken out, 1, and a sentence."""
     path = tmp_path / "nights"
     assert report_nights(path, as_json=False) == 1
     for night in range(3):
@@ -51,7 +50,7 @@ def test_the_nightly_report_lists_what_a_legal_hold_kept(tmp_path: Path, capsys:
 
 
 def test_a_full_disk_does_not_make_the_nightly_report_look_tampered_with(tmp_path: Path) -> None:
-    """Its line is written whole or not at all, and again when there is space."""
+    """A line is written completely or not at all, and retried when there is space."""
     path = tmp_path / "nights"
     NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}))
     before = resource.getrlimit(resource.RLIMIT_FSIZE)

@@ -1,4 +1,4 @@
-"""A quiet partition gets its control record: Kafka's cleaner comes only where something is appended."""
+"""A quiet partition gets control records, because Kafka's cleaner runs only where records are appended."""
 
 from __future__ import annotations
 
@@ -20,22 +20,20 @@ pytestmark = pytest.mark.unit
 
 
 class Idle(MemoryLog):
-    """A log without commands, which waits a little where there is nothing, as a remote one does."""
+    """An empty command log that waits briefly on each read, like a remote one."""
 
     async def commands(self, partition: int, start: int, limit: int) -> list:  # type: ignore[type-arg]
-        """Wait for more, and return nothing."""
         await asyncio.sleep(0.001)
         return list(await super().commands(partition, start, limit))
 
 
 @pytest.mark.parametrize("seconds", [0.0, 3_600.0])
 def test_an_idle_partition_gets_a_control_record_at_the_set_interval(seconds: float) -> None:
-    """As often as it is told, and not before."""
     log = Idle(lambda: NOON, partitions=1)
     snapshot = MemorySnapshot(KEY)
 
     async def settled() -> None:
-        """Return at once: there is no group here."""
+        """Return immediately, because there is no consumer group."""
 
     async def marks() -> int:
         return sum(record.key == CONTROL_KEY for record in await log.facts(0, 0, 1_000))

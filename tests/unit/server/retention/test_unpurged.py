@@ -1,4 +1,4 @@
-"""What readers do not see and what still holds it: as figures, and from the command line."""
+"""Data that is hidden but not yet purged, as reported by metrics and the command line."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.unit
 
 
 def told(place: WaitingPlace) -> NotPurged:
-    """Ask a place."""
+    """Run a check for unpurged data."""
 
     async def asked() -> NotPurged:
         return await place()
@@ -32,7 +32,6 @@ def told(place: WaitingPlace) -> NotPurged:
 
 
 def test_hidden_entities_are_counted_with_the_age_of_the_oldest() -> None:
-    """Of every partition; nothing where nothing is hidden."""
     line = Pipeline(4)
     asked = unpurged.make_hidden_check(StoreRetentionIndex(line.store, 4), lambda: line.now)
     assert told(asked) == NotPurged("hidden", 0, None)
@@ -45,7 +44,6 @@ def test_hidden_entities_are_counted_with_the_age_of_the_oldest() -> None:
 
 
 def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
-    """How much, and how many seconds old the oldest is."""
     metrics = Metrics()
 
     async def waits() -> NotPurged:
@@ -62,7 +60,7 @@ def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
 
 
 def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
-    """Since the file beside it was made."""
+    """Its age is that of the marker file next to it."""
     asked = unpurged.make_vectors_check(tmp_path)
     assert told(asked) == NotPurged("vectors", 0, None)
     (tmp_path / "shard").mkdir()
@@ -72,7 +70,6 @@ def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
 
 
 def test_retention_status_lists_hidden_data_and_where_erased_data_remains(data: Path, run: Run) -> None:
-    """With a look through the log where it is asked for."""
     bring(data, sample_commands.create_space("u1", deduplication_key="k"))
     made(run("tokens", "create", "--tenant", "acme", "--user", "u1", "--json"))
     assert run("retention", "status").out == "no hidden data is awaiting erasure\n"

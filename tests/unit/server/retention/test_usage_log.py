@@ -1,4 +1,4 @@
-"""The usage log of a data folder: shown by a command, swept by policy, gone with what was erased."""
+"""A data folder's usage log: shown by a command, swept by policy, and erased with its subjects."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def shown(run: Run, *options: str) -> list[dict[str, Any]]:
 
 
 def decided(run: Run) -> None:
-    """Have decided what was brought."""
+    """Decide the pending commands."""
     made(run("tokens", "create", "--tenant", "acme", "--user", f"u{next(_SERIAL)}", "--json"))
 
 
@@ -65,8 +65,7 @@ def decided(run: Run) -> None:
 
 
 def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By tenant, owner, actor and time; the newest within a limit; 1 and a word where there is nothing."""
-    monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # or each look would add a record
+    monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # or each read would add a record
     decided(run)
     keep(data, used(ANN, NOON), used(BOB, NOON + DAY, "token/t"), used(UsageScope(), NOON + 2, tenant="bolt"))
     assert [row["first"] for row in shown(run)] == [to_text(NOON), to_text(NOON + 2), to_text(NOON + DAY)]
@@ -83,7 +82,6 @@ def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pyte
 
 
 def test_a_missing_folder_is_reported_and_not_created(data: Path, run: Run) -> None:
-    """And is not made by looking."""
     said = run("audit", "usage")
     assert said.code == 1
     assert str(data) in said.err
@@ -94,7 +92,6 @@ def test_a_missing_folder_is_reported_and_not_created(data: Path, run: Run) -> N
 
 
 def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> None:
-    """By the tenant's policy, from their beginning; counted first by a dry run; nobody else's."""
     decided(run)
     old, young = now() - 40 * DAY, now() - 20 * DAY
     keep(data, used(ANN, old), used(ANN, young), used(ANN, old, tenant="bolt"))
@@ -108,7 +105,7 @@ def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> No
 
 
 def test_zero_days_delete_every_record_whose_hour_is_over(data: Path, run: Run) -> None:
-    """A record that may still roll waits for the next sweep, or it would be written again."""
+    """A record that can still be updated waits for the next sweep, or it would be written again."""
     decided(run)
     keep(data, used(ANN, now() - HOUR), used(ANN, now()))
     bring(data, sample_commands.set_retention(usage_log_days=0))
@@ -121,7 +118,6 @@ def test_zero_days_delete_every_record_whose_hour_is_over(data: Path, run: Run) 
 
 
 def test_guarantee_7_erasing_an_owner_erases_its_usage_records(data: Path, run: Run) -> None:
-    """Out of every file, with no server running; other owners' stay."""
     name = "a-name-nobody-else-has"
     bring(data, sample_commands.add_memory("likes tea", invoker=name))
     decided(run)
@@ -134,7 +130,6 @@ def test_guarantee_7_erasing_an_owner_erases_its_usage_records(data: Path, run: 
 
 
 def test_guarantee_7_erasing_a_session_or_a_space_erases_its_usage_records(data: Path, run: Run) -> None:
-    """When the last of their facts is taken."""
     bring(data, sample_commands.create_space("u1"))
     decided(run)
     space = next(f.stream for f in map(decode_fact, facts(data)) if "/space/" in f.stream).rpartition("/")[2]
@@ -151,7 +146,7 @@ def test_guarantee_7_erasing_a_session_or_a_space_erases_its_usage_records(data:
 
 
 def test_an_erased_tenant_leaves_only_counts_without_owners(data: Path, run: Run) -> None:
-    """Without the names of whom; another tenant's records stay as they are."""
+    """Other tenants' records are not affected."""
     decided(run)
     keep(data, used(UsageScope(), NOON), used(ANN, NOON), used(ANN, NOON, tenant="bolt"))
     assert "1 usage record erased" in run("erase", "tenant", "acme").out
@@ -179,7 +174,7 @@ def test_erasing_a_tenant_keeps_anonymous_read_counts_however_fast_the_eraser_is
 
 
 class Followed:
-    """A log in which an owner is erased, followed as on Kafka: the recorders are in other processes."""
+    """A log in which an owner is erased, followed as on Kafka, where recorders run in other processes."""
 
     def __init__(self, tmp_path: Path) -> None:
         self.line = Pipeline(1, marker=lambda: 1)
@@ -203,7 +198,7 @@ class Followed:
 
 
 def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path) -> None:
-    """When the hour of the record is over; what was read afterwards stays."""
+    """This happens when the record's hour is over. Later reads are kept."""
     followed = Followed(tmp_path)
     erased = followed.erase()
     rolling, later = used(ANN, erased - 1), used(ANN, erased + 1)
@@ -218,7 +213,7 @@ def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path)
             followed.now = erased + seconds * 1_000_000
             await erasing.step()
             assert await followed.count(before=erased) == 0
-        await followed.usage.write([rolling])  # a gateway that has not heard of it
+        await followed.usage.write([rolling])  # a gateway that has not seen the erasure
         followed.now = erased + HOUR
         await erasing.step()
         assert await followed.count(before=erased) == 1
@@ -230,7 +225,7 @@ def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path)
 
 
 def test_a_killed_follower_resumes_before_its_pending_removals(tmp_path: Path) -> None:
-    """Its successor removes it once more, in its time; afterwards the place is behind it."""
+    """Its successor repeats the removal when it is due, and then advances its offset."""
     followed = Followed(tmp_path)
     erased = followed.erase()
     rolling = used(ANN, erased - 1)
@@ -250,7 +245,7 @@ def test_a_killed_follower_resumes_before_its_pending_removals(tmp_path: Path) -
 
 
 def test_a_quiet_log_is_not_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only the marker of its last transaction follows what was read, and that is no fact."""
+    """Only a transaction marker follows the last fact that was read."""
     followed = Followed(tmp_path)
     followed.erase()
 
@@ -280,7 +275,7 @@ def test_with_an_empty_usage_log_the_follower_starts_at_the_end(tmp_path: Path) 
 
 
 class Stubborn(MemoryUsage):
-    """A usage log that is away for a while."""
+    """A usage log that is temporarily unavailable."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -288,26 +283,24 @@ class Stubborn(MemoryUsage):
         self.written = asyncio.Event()
 
     async def write(self, records: Any) -> None:
-        """Refuse, while it is away."""
         if self.away:
             self.away = False
-            raise Unavailable("away")  # noqa: EM101 -- nobody reads it
+            raise Unavailable("away")  # noqa: EM101 -- never shown
         await super().write(records)
         if records:
             self.written.set()
 
 
 class Hanging(MemoryUsage):
-    """A usage log that takes nothing and says nothing."""
+    """A usage log whose writes hang."""
 
     async def write(self, records: Any) -> None:
-        """Wait for ever."""
         del records
         await asyncio.Event().wait()
 
 
 def test_a_hanging_usage_log_does_not_block_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What it has not taken by then is given up."""
+    """Unwritten records are dropped."""
     monkeypatch.setattr(module, "_SHUTDOWN_TIMEOUT_SECONDS", 0.01)
     recorder = Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))
 
@@ -328,7 +321,6 @@ def test_a_hanging_usage_log_does_not_block_shutdown(monkeypatch: pytest.MonkeyP
 
 
 def test_a_failed_flush_is_retried_and_the_rest_is_written_at_shutdown() -> None:
-    """And what is left at the stop is written then."""
     usage, recorder = Stubborn(), Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))
 
     @asynccontextmanager

@@ -61,7 +61,7 @@ def test_an_entry_has_its_owner_and_the_previous_values() -> None:
 def test_guarantee_7_the_feed_hides_data_that_is_being_erased() -> None:
     """Texts, owners and writers are hidden as soon as the erasure is accepted, before the log is compacted."""
     pipeline = Pipeline()
-    for number in range(ERASE_LIMIT + 1):  # more than one command takes
+    for number in range(ERASE_LIMIT + 1):  # more than one command can erase
         pipeline.say(add_memory(f"secret {number}"))
     message = pipeline.say(add_message("secret word", invoker="eve"))
     space = pipeline.say(create_space("secret user"))

@@ -1,4 +1,4 @@
-"""A plan reaches every copy of a statement: at any distance, in any stored value, and beyond an erased link."""
+"""A plan finds every copy of a statement: at any distance, in any stored value, and past an erased link."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A long source and a long answer are not compared piece by piece, and their echoes are found all the same."""
+"""Echoes between long texts are found without comparing every pair of pieces."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An undo of a partial change takes the answers with the wrong part, and leaves those with the part that holds."""
+"""Undoing a partial change withdraws answers that used the wrong part, and keeps those that used the true part."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An undo of one memory or version. That of a shared one crosses people, and an erasure never does."""
+"""Undoing one memory or version. Undoing a shared one affects several people, but an erasure never does."""
 
 import json
 import re

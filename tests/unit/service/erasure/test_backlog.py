@@ -1,4 +1,4 @@
-"""An erasure takes the parts of its backlog as they arrive, whatever a legal hold keeps meanwhile."""
+"""An erasure removes backlog records as they arrive, even while a legal hold protects other data."""
 
 import asyncio
 import secrets

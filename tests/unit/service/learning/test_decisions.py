@@ -1,4 +1,4 @@
-"""What a user has decided about a learned memory holds, whatever becomes of that memory and of its neighbours."""
+"""A user's decision about a learned memory persists, whatever happens to that memory and its neighbours."""
 
 import asyncio
 import uuid
