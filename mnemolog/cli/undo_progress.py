@@ -1,7 +1,7 @@
 """Show the progress of an undo.
 
-One request reports no progress. So the undo of a shared memory is applied in parts, each for a period of its answers.
-All parts have the same id, and a retry skips what is done.
+A single request reports no progress, so the undo of a shared memory is applied in parts, each covering a period of its
+answers. All parts have the same id, and a retry skips finished work.
 
 An *echo* is an answer that repeats what is undone. A *reversal* (`of`) is the undo of an undo.
 """
@@ -34,7 +34,7 @@ def apply_with_progress(
     """
     times = _list_answer_times(plan, conditions.get("answers_until"))
     part_size = max(_LEAST_PART_ANSWERS, math.ceil(len(times) / _MOST_PARTS))
-    # The ids among the choices are checked against a whole plan, and a reversal has no parts.
+    # The chosen ids are validated against a whole plan, and a reversal cannot be split.
     if conditions["user"] != SHARED or conditions["of"] or choices or len(times) <= part_size:
         return plan.apply(**choices)
 
@@ -57,7 +57,7 @@ def _list_answer_times(plan: Undone, until: str | None) -> list[datetime]:
 
 
 def _join_parts(plan: Undone, parts: Sequence[Undone]) -> Undone:
-    """Return the parts' results as one. An answer that is an echo in any part stays one."""
+    """Merge the results of the parts. An answer is an echo if it is one in any part."""
     answers = [answer for part in parts for answer in part.answers]
     # Echoes sort last, so they overwrite the other entries of the same answer.
     by_id = {answer.id: answer for answer in sorted(answers, key=lambda answer: (answer.echo, answer.possible))}

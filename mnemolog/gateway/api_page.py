@@ -1,4 +1,4 @@
-"""The page `/docs`: the OpenAPI document as HTML, with an index, and the fields of all requests and answers.
+"""The `/docs` page: the OpenAPI document as HTML, with an index and all request and response fields.
 
 The page loads no scripts or fonts.
 """

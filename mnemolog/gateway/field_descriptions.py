@@ -29,7 +29,7 @@ _DESCRIPTIONS: Mapping[str, str] = {
 
 
 def add_descriptions(fields: Mapping[str, Schema]) -> dict[str, Schema]:
-    """Return the schemas of a request's fields, with a description for the common ones that have none."""
+    """Return a request's field schemas, adding default descriptions to common fields that lack one."""
     return {
         name: {"description": _DESCRIPTIONS[name]} | schema if name in _DESCRIPTIONS else schema
         for name, schema in fields.items()

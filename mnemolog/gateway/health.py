@@ -1,4 +1,4 @@
-"""`/`, `/health/live`, `/health/ready` and `/metrics`: whether the process runs and is ready, and its metrics.
+"""`/`, `/health/live`, `/health/ready` and `/metrics`: the process's liveness, readiness and metrics.
 
 The metrics are totals of all tenants, so tenants' credentials are not accepted: they would reveal how much others write
 (guarantee 8). The operator sets a separate token for them.
@@ -25,7 +25,7 @@ CLOSED = {
     "frame-ancestors 'none'",
     "cache-control": "no-store",
 }
-"""Headers of pages that load nothing else."""
+"""Headers for pages that load no other resources."""
 _HOME = """\
 <!doctype html>
 <html lang="en">
@@ -98,7 +98,7 @@ async def ready(call: Call) -> Response:
 
 
 async def metrics(call: Call) -> Response:
-    """Return the metrics, if the request has the token for them. Raises Problem otherwise."""
+    """Return the metrics. Raises Problem unless the request has the metrics token."""
     settings = call.gateway.settings
     if settings.no_auth:
         refuse_foreign(call.request, any_host=settings.no_auth_anywhere)

@@ -29,7 +29,7 @@ class ObservedRequest(Protocol):
 
     @property
     def trace(self) -> str:
-        """The traceparent of its span; empty if it has no span."""
+        """The traceparent of its span, or "" if it has none."""
         ...
 
     def record_response(self, method: str, route: str, status: int, command: str) -> None:
@@ -49,7 +49,6 @@ class MonitoringMiddleware:
     """Measures and traces requests. It is the outermost middleware, so that rejected requests are recorded too."""
 
     def __init__(self, app: ASGIApp, watcher: Watcher) -> None:
-        """Pass requests on to `app`, and report them to `watcher`."""
         self._app = app
         self._watcher = watcher
 
@@ -86,13 +85,13 @@ class MonitoringMiddleware:
 
 
 def _get_header(headers: list[tuple[bytes, bytes]], header_name: bytes) -> str:
-    """Return the value of a header; empty if it is missing or repeated."""
+    """Return a header's value, or "" if it is missing or repeated."""
     values = [value for name, value in headers if name.lower() == header_name]
     return values[0].decode("latin-1") if len(values) == 1 else ""
 
 
 def _normalize_method(method: str) -> str:
-    """Return a known HTTP method, or OTHER: a caller may send any word."""
+    """Return a known HTTP method or OTHER, since a caller may send any word."""
     return method if method in {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} else "OTHER"
 
 
@@ -100,11 +99,10 @@ class NormalizePath:
     """Middleware that corrects paths: `//v1/…` from an older SDK, and absolute targets from proxies."""
 
     def __init__(self, app: ASGIApp) -> None:
-        """`app` receives the corrected requests."""
         self.app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request on with the path of its route, which begins with exactly one slash."""
+        """Normalize the path to exactly one leading slash, and pass the request on."""
         if scope["type"] == "http":
             path: str = scope["path"]
             for scheme in ("http://", "https://"):

@@ -1,4 +1,4 @@
-"""JSON schemas of the use cases' requests and results, made from their models."""
+"""JSON schemas for the use cases' request and result models."""
 
 from __future__ import annotations
 

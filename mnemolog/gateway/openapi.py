@@ -176,7 +176,7 @@ def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[s
 
 
 def _list_implied_errors(operation: Operation) -> list[int]:
-    """Return the statuses that an authenticated operation has without declaring them."""
+    """Return the implicit error statuses of an authenticated operation."""
     if operation.entrance == "open":
         return []
 

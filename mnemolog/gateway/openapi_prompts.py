@@ -60,7 +60,7 @@ _SYNC_FIELDS: Schema = {
     "tool_calls": {"description": "the tool calls of an assistant message, in OpenAI's format"},
     "tool_call_id": _TEXT,
 }
-"""The further fields of a message in `HeldMessages`, a history that the caller has in a model SDK's format."""
+"""The extra fields of a message in `HeldMessages`, which is a history in a model SDK's format."""
 
 
 def adapt_request(schema: Schema) -> Schema:
@@ -69,7 +69,7 @@ def adapt_request(schema: Schema) -> Schema:
     if "answer" in fields:
         return schema | {"properties": fields | {"answer": ANSWER}}
     if schema.get("title") == "HeldMessages":
-        # An SDK's messages have fields of their own, so any are allowed, and only the role is required.
+        # An SDK's messages have their own fields, so any are allowed, and only the role is required.
         item = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
         item |= {"properties": item["properties"] | _SYNC_FIELDS, "required": ["role"]}
         return schema | {"properties": fields | {"messages": fields["messages"] | {"items": item}}}

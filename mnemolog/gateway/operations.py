@@ -36,7 +36,7 @@ class Operation:
     3. `answer` is the response's model or typed dict, None if it has no body. `also` lists further statuses
        with the same answer.
     4. `media` gives schema and example for each media type, for bodies that are not plain JSON.
-    5. `description` has what `summary` leaves out, as paragraphs and lists with `code`.
+    5. `description` adds detail to `summary`, as paragraphs and lists with `code`.
     """
 
     method: str
@@ -60,7 +60,7 @@ class Operation:
 
 
 def int_schema(least: int, most: int | None = None, default: int | None = None) -> dict[str, Any]:
-    """Return the schema of a whole number."""
+    """Return the schema of an integer."""
     schema: dict[str, Any] = {"type": "integer", "minimum": least}
     if most is not None:
         schema["maximum"] = most

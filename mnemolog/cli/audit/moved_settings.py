@@ -1,6 +1,6 @@
 """The settings for sharing and retention, which are not in the log and so do not move with it.
 
-An export lists them, so that its import can name those that differ. They have their own file, because earlier releases
+An export lists them, so that its import can report differences. They have their own file, because earlier releases
 reject a manifest with an unknown field.
 """
 
@@ -19,14 +19,14 @@ _FILE = "source-settings.json"
 
 
 def write_source_settings(export: Path, settings: Settings) -> list[str]:
-    """List the settings in an export; return those that are not defaults, as variables."""
+    """Write the settings into an export, and return the non-default ones as variables."""
     values = {name: getattr(settings, name) for name in sorted(OF_FOLDER)}
     (export / _FILE).write_bytes(json.dumps(values, indent=2).encode() + b"\n")
     return _list_differences(values, Settings())
 
 
 def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
-    """Return the source's settings that the target lacks, as variables; None if the export lists none.
+    """Return the source's settings that the target lacks, as variables, or None if the export has none.
 
     Raises Malformed.
     """
@@ -39,7 +39,7 @@ def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
         message = f"{file} is damaged; use an intact copy, or delete this file and compare the settings yourself"
         raise Malformed(message) from error
 
-    if target.runtime == "embedded":  # An import stores no settings, so only those that the folder keeps will last.
+    if target.runtime == "embedded":  # An import stores no settings, so only those saved in the folder will persist.
         target = apply_kept(Settings(data=target.data))
     return _list_differences(values, target)
 

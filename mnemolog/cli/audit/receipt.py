@@ -13,7 +13,7 @@ from mnemolog.settings.settings import Settings
 
 
 async def prove(settings: Settings, stream: str, event: int | None, out: Path | None) -> int:
-    """Write the receipt; return 1 if any data is left, which the receipt then states."""
+    """Write the receipt, and return 1 if it reports any remaining data."""
     if out is not None:
         require_writable(out)  # the search may take minutes
     async with open_audit(settings, None) as (audit, ctx):

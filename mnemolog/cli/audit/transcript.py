@@ -1,6 +1,6 @@
-"""Print a user's past state for a person to read: when, where, who and what.
+"""Print a user's past state as a readable table: when, where, who and what.
 
-A stored text stays within the last column, line by line, so it cannot pass for another entry.
+Stored text is confined to the last column, so it cannot be mistaken for another entry.
 """
 
 from __future__ import annotations

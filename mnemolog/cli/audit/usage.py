@@ -17,7 +17,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
-    """Print the newest matching records, oldest first; return 1 if there are none."""
+    """Print the newest matching records, oldest first, or return 1 if there are none."""
     query = _parse_query(options)
     async with open_audit(settings, options.tenant) as (audit, ctx):
         usage = await audit.usage(ctx, query)
@@ -69,7 +69,7 @@ def _format_record(record: Json) -> str:
     parts = [("agent", scope.get("agent")), ("invoker", scope.get("invoker")), ("", scope.get("stream"))]
     scope_text = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
 
-    # Whole seconds, and of the last call only the time of day: 2026-12-18T14:30:05Z … 14:30:59Z
+    # Show whole seconds, and only the last call's time of day: 2026-12-18T14:30:05Z … 14:30:59Z
     times = record["first"][:19] + "Z" + ("" if record["calls"] == 1 else f" … {record['last'][11:19]}Z")
     query_lines = "".join(f"\n  {query}" for query in record.get("queries", ()))
     counts = f"{format_count(record['calls'], 'call')}, {record['found']} found"

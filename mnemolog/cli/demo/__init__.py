@@ -1,1 +1,1 @@
-"""`mnemolog demo`: the story of the pipeline, told on a real server."""
+"""`mnemolog demo`: a walkthrough of the pipeline on a real server."""

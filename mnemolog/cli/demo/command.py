@@ -1,6 +1,6 @@
-"""`mnemolog demo`: tell the story on a temporary folder, or on a running server.
+"""`mnemolog demo`: run the walkthrough on a temporary folder or a running server.
 
-On a running server, the story has a new tenant, whose data is erased and whose credentials are revoked at the end.
+On a running server, it uses a new tenant, and finally erases its data and revokes its credentials.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _tell_on_folder() -> None:
 
 
 def _tell_on_server(url: str, data: Path) -> None:
-    """Tell the story without the kill and the raw log, since the server has other users."""
+    """Run the walkthrough without the kill and the raw log, since the server has other users."""
     tenant = DemoTenant(url, data)
     with ExitStack() as cleanup:
         # Callbacks run in reverse order, and the erasure needs a token.
@@ -70,7 +70,7 @@ def _open_story(cleanup: ExitStack, tenant: DemoTenant) -> tuple[Story, Memory]:
 
 
 def _start_server(cleanup: ExitStack, data: Path, port: int = 0) -> ServerProcess:
-    """Start a server that is stopped at the end, also if the demo is interrupted while it starts."""
+    """Start a server that is stopped at the end, even if the demo is interrupted during start-up."""
     server = ServerProcess(data, port=port)
     cleanup.callback(server.stop)
     return server.wait_ready()

@@ -18,7 +18,7 @@ _QUERY = "Sky illumination"
 
 
 def show_sdks(tenant: DemoTenant) -> None:
-    """Write and read with both SDKs, or say how to install them."""
+    """Write and read with both SDKs, or explain how to install them."""
     # OAuth libraries require this variable for plain HTTP.
     os.environ["OAUTHLIB_INSECURE_TRANSPORT"] = "1"
     # Hide the SDKs' own warnings, such as deprecations.

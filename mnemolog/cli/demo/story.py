@@ -30,7 +30,7 @@ _Found = TypeVar("_Found")
 class Story:
     """Two agents, `shop` and `crm`, publish events about one user, and `memory` reads the result.
 
-    `options` lead the command line to the log. Every step raises MnemologError if it fails.
+    `options` tell the command line where the log is. Every step raises MnemologError if it fails.
     """
 
     def __init__(self, memory: Memory, shop: Publisher, crm: Publisher, *options: str) -> None:
@@ -111,14 +111,14 @@ class Story:
         self._memory.conversation("monday", user=USER).add("user", statement)
         print_detail(f"On Monday, Ann says {statement!r}")
 
-        # As a statement, the line would come for any question.
+        # With statements enabled, the line would be returned for any question.
         context = self._memory.context(question, user=USER, statements=False)
         print_detail(f"On Friday, she asks {question!r} The prompt gets:")
         for item in context.items:
             print_detail(f"- {item.text}{' (pinned, so every prompt has it)' if item.pinned else ''}")
 
     def show_crash(self, kill_and_restart: Callable[[], None]) -> None:
-        """Show that a write survives a kill that follows its acknowledgement at once."""
+        """Show that a write survives a kill right after its acknowledgement."""
         self.begin_step("A kill -9 loses nothing")
         written = self._memory.add("Ann prefers morning deliveries.", user=USER)
         before = self._describe_data()
@@ -129,7 +129,7 @@ class Story:
         print_detail(f"After the restart: {self._describe_data()}")
 
     def show_past(self, home: Landed) -> None:
-        """Show the memory as it was when the answer was given it."""
+        """Show the memory as it was when the answer was written."""
         self.begin_step("A replay of the log shows the past")
         for item in self._memory.given(self._chat.messages()[-1].id):
             print_detail(f"The answer was given {item.text!r}, which now reads {item.current_text!r}")
@@ -168,7 +168,7 @@ def _publish_home(writer: Publisher, town: str, expected: int | None) -> Accepte
 
 
 def _find_tombstones(records: Iterable[object], memory: Landed) -> list[str]:
-    """Return the keys of an erased memory's tombstones, or nothing unless all are there."""
+    """Return the keys of an erased memory's tombstones, or [] if any are missing."""
     erased_keys: tuple[str, ...] = ()
     found = []
     for record in records:
@@ -182,7 +182,7 @@ def _find_tombstones(records: Iterable[object], memory: Landed) -> list[str]:
 
 
 def _wait_for(read: Callable[[], _Found]) -> _Found:
-    """Return the first result that is not empty, since reads may lag behind writes. Raises Unavailable."""
+    """Poll until a result is non-empty, since reads may lag behind writes. Raises Unavailable."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (found := read()):
         if time.monotonic() > deadline:
@@ -193,7 +193,7 @@ def _wait_for(read: Callable[[], _Found]) -> _Found:
 
 
 def print_heading(text: str) -> None:
-    """Print a line after an empty one."""
+    """Print a blank line and a heading."""
     sys.stdout.write(f"\n{text}\n")
     sys.stdout.flush()
 

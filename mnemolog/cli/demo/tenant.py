@@ -11,7 +11,7 @@ from mnemolog.server.tenants import DEMO_PREFIX
 
 
 class DemoTenant:
-    """A new tenant on a server, so that the story neither shows nor erases anybody's data."""
+    """A new tenant on a server, so that the demo never shows or erases real data."""
 
     def __init__(self, url: str, data: Path) -> None:
         self.name = f"{DEMO_PREFIX}{secrets.token_hex(4)}"

@@ -1,6 +1,6 @@
 """Run the audit's use cases in the command's own process.
 
-They read the log itself, so they need no holder of a folder, and on Kafka neither a gateway nor the views in Redis.
+They read the log directly, so they need no folder holder, and on Kafka no gateway or Redis views.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ async def open_audit(
 
     Without a `tenant`, the context covers all tenants.
 
-    With `indexed`, a folder's views say where the facts are, which spares reading the whole log.
+    With `indexed`, a folder's views are used to locate facts, which avoids reading the whole log.
     """
     recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
     target = deployment(settings)

@@ -1,7 +1,7 @@
 """How the operator's commands reach the data: they call use cases by name, on either runtime.
 
-On a folder a command is a guest like any program, so the log has one writer. On Kafka the use cases run in the
-command's process, as they do in a gateway.
+On a folder a command connects as a guest, like any program, so the log has one writer. On Kafka the use cases run in
+the command's process, as they do in a gateway.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _Result = TypeVar("_Result", bound=BaseModel)
 
 
 class Connection(Protocol):
-    """The use cases of a deployment, called as its operator. They cannot search."""
+    """A deployment's use cases, called as its operator. Search is not available."""
 
     async def call(
         self,
@@ -44,7 +44,7 @@ class Connection(Protocol):
         key: str | None = None,
         on_progress: OnProgress | None = None,
     ) -> BaseModel | None:
-        """Run a use case such as "people.get"; `key` is its idempotency key. Raises ServiceError, Unavailable."""
+        """Run a use case such as "people.get"; `key` is its idempotency key. Raises ServiceError or Unavailable."""
         ...
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
@@ -92,7 +92,7 @@ async def connect(settings: Settings, *, new: bool = False) -> AsyncIterator[Con
 
 @asynccontextmanager
 async def open_store(settings: Settings) -> AsyncIterator[Store]:
-    """Open the rows of the views for reading, which needs no holder. Raises Unavailable."""
+    """Open the views for reading, without a holder. Raises Unavailable."""
     if settings.runtime == "kafka":
         async with _connect_to_kafka(settings) as (store, _):
             yield store
@@ -153,12 +153,10 @@ class _UseCasesHere:
         key: str | None = None,
         on_progress: OnProgress | None = None,
     ) -> BaseModel | None:
-        """Run a use case."""
         ctx = replace(operator_context(tenant), idempotency_key=key, on_progress=on_progress or ignore_progress)
         return await self._services.call(ctx, operation, arguments)
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        """Send commands."""
         return await self._propose(envelopes)
 
 

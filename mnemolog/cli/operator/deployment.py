@@ -1,4 +1,4 @@
-"""Choose the deployment that the settings name. Each runtime loads only its own modules."""
+"""Select the configured deployment. Each runtime loads only its own modules."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mnemolog.settings.settings import Settings
 
 
 def deployment(settings: Settings) -> Deployment:
-    """Return the deployment that the settings name."""
+    """Return the configured deployment."""
     if settings.runtime == "kafka":
         from mnemolog.cluster.deployment import KafkaDeployment
 
@@ -21,7 +21,7 @@ def deployment(settings: Settings) -> Deployment:
 
 
 def serve(settings: Settings) -> int:
-    """Run the server that the settings name until it is told to stop; return the exit code."""
+    """Run the configured server until it is stopped, and return the exit code."""
     if settings.runtime == "kafka":
         from mnemolog.cluster import gateway
 
@@ -33,7 +33,7 @@ def serve(settings: Settings) -> int:
 
 @asynccontextmanager
 async def open_audit_log(settings: Settings) -> AsyncIterator[AuditLog]:
-    """Open the log of the settings for reading. Raises Unavailable if there is none."""
+    """Open the configured log for reading. Raises Unavailable if there is none."""
     target = deployment(settings)
     async with target.log() as log:
         yield AuditLog(log, target.partitions)

@@ -31,7 +31,7 @@ _HOLDER_TIMEOUT_SECONDS = 5.0
 
 
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
-    """Record how many things of each tenant an operator was shown; None means a copy of everything.
+    """Record how many items an operator was shown per tenant. None means a copy of everything.
 
     A copy is recorded for all tenants of a folder, and on Kafka for those that have credentials.
     """

@@ -45,7 +45,7 @@ def show_activity() -> Iterator[None]:
 
 
 class _StatusLine:
-    """The line that says for how long the command has been working."""
+    """The line that shows how long the command has been working."""
 
     def __init__(self, terminal: TextIO) -> None:
         self._descriptor = terminal.fileno()
@@ -69,7 +69,7 @@ class _StatusLine:
                     self._print(f"\r{text}")
 
     def stop(self) -> None:
-        """Erase the line for good."""
+        """Erase the line permanently."""
         self._stopped.set()
         with self._lock:
             self._erase()
@@ -105,7 +105,7 @@ class _StatusLine:
 
 
 class _WatchedBytes(io.BufferedIOBase):
-    """Passes bytes to or from a standard stream, and hides the status line meanwhile."""
+    """Forwards bytes to or from a standard stream, hiding the status line meanwhile."""
 
     def __init__(self, stream: Any, status: _StatusLine) -> None:
         self._stream = stream

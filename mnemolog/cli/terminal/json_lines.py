@@ -1,4 +1,4 @@
-"""Read the objects in a file of JSON Lines, even if people or programs have saved it in a different form.
+"""Read the objects in a JSON Lines file, tolerating common variations of the format.
 
 1. Comments (`#`, `//`), blank lines and Markdown fences are ignored, and so are a comma after an object and the
    quotation marks that a spreadsheet puts around a line.
@@ -28,7 +28,7 @@ _SPACE = re.compile(r"[\s,]*")
 
 
 class Document(NamedTuple):
-    """An object, or the reason why it is invalid. `whole` says that the file was read as a whole."""
+    """An object, or the reason why it is invalid. `whole` is set if the file was parsed as one document."""
 
     line: int
     value: Any = None
@@ -51,7 +51,7 @@ def documents(lines: Iterator[str]) -> Iterator[Document]:
 
 
 def _begins_document(head: list[str]) -> bool:
-    """Tell from a file's first two lines whether it is an array or has objects of several lines, unlike JSON Lines."""
+    """Detect from a file's first two lines whether it is an array or has multi-line objects."""
     first, *following = head
     if first.lstrip().startswith("["):
         return True
@@ -94,7 +94,7 @@ def _is_unfinished_object(line: str) -> bool:
 
 
 def _is_complete_object(line: str) -> bool:
-    """Tell whether a line is a complete object, even if there is a mistake in it."""
+    """Return whether a line is a complete object, even an invalid one."""
     text = line.strip().rstrip(",")
     if not text.startswith("{") or _is_unfinished_object(text):
         return False
@@ -105,7 +105,7 @@ def _is_complete_object(line: str) -> bool:
 
 
 def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
-    """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
+    """Parse an array or multi-line objects. On an error, yield only that error."""
     try:
         text = "\n".join(check_line(line, number, remedy=_ENCODING_REMEDY) for number, line in numbered)
         values = list(_parse_values(text))

@@ -1,6 +1,6 @@
 """`--out FILE`: write a secret into a new file that only its owner can read, instead of printing it.
 
-A file from the shell's `> FILE` could be read by other users of the machine.
+A file created with the shell's `> FILE` could be readable by other users.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from mnemolog.domain.values.errors import Unavailable
 
 
 def add_out_option(parser: argparse.ArgumentParser) -> None:
-    """Add the option `--out`."""
+    """Add `--out`."""
     help_text = "write the secret as JSON to this new file, which only you can read, instead of printing it"
     parser.add_argument("--out", type=Path, metavar="FILE", help=help_text)
 
 
 @contextmanager
 def redirect_output(options: argparse.Namespace) -> Iterator[None]:
-    """Write what is printed within the `with` block into the file in the options, if there is one.
+    """Redirect the block's output to the `--out` file, if there is one.
 
-    The file is created first, and deleted if the command fails. Raises Unavailable, also if the file exists already.
+    The file is created first, and deleted if the command fails. Raises Unavailable if it exists or cannot be created.
     With a file, the output is switched to JSON.
     """
     file: Path | None = getattr(options, "out", None)

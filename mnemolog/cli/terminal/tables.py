@@ -8,16 +8,16 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 
 _JOINERS = "\u200c\u200d"
-"""Invisible characters that are parts of words and emoji."""
+"""Invisible characters that occur in words and emoji."""
 
 
 def read_by_a_person() -> bool:
-    """Return whether standard output is a terminal, and can show tables: the base install has no `rich`."""
+    """Return whether standard output is a terminal and `rich`, which the base install lacks, is available."""
     return sys.stdout.isatty() and find_spec("rich") is not None
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print rows under their columns. Long cells are wrapped; markup in them has no effect."""
+    """Print a table. Long cells are wrapped, and markup is ignored."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
@@ -45,7 +45,7 @@ def escape_controls(line: str) -> str:
 
 
 def strip_controls(text: str) -> str:
-    """Return a text without control characters, which a terminal would obey. The text may come from anybody."""
+    """Replace the control characters in untrusted text, which a terminal would otherwise obey."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c in _JOINERS else "\N{REPLACEMENT CHARACTER}" for c in text)

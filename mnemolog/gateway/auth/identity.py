@@ -1,4 +1,4 @@
-"""The tenant that a client's token request is for.
+"""Resolve the tenant of a client's token request.
 
 1. A client without an identity zone belongs to its own tenant T, whatever the host name is.
 2. For a client with a zone, the first label of the host name decides. The zone itself, an IP address or a single label
@@ -18,7 +18,7 @@ _HOST = re.compile(r"(?P<name>\[[^\[\]]*\]|[^:\[\]]*)(?::[0-9]*)?")
 
 
 def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
-    """Return the tenant that a token request is for, or None if the host names no tenant of this client."""
+    """Return the tenant of a token request, or None if the host matches none of this client's tenants."""
     home_tenant = client["tenant"]
     zone = client["identity_zone"]
     if zone is None:
@@ -37,7 +37,7 @@ def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
 
 
 def labels_of(host: str) -> list[str] | None:
-    """Return the labels of the name in a `Host` header; an IP address is one label. None if the header is invalid."""
+    """Split a `Host` header's name into labels, or return None if it is invalid. An IP address is one label."""
     match = _HOST.fullmatch(host.strip().lower())
     if match is None:
         return None

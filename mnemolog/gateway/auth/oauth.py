@@ -2,7 +2,7 @@
 
 1. Several tenants may have a client with the same id. The secret, compared in constant time, decides which one it is.
 2. A secret in Basic is tried as it is, then percent-decoded, because SDKs encode it differently.
-3. Errors have the form of OAuth2, and always a body.
+3. Errors use the OAuth2 format, and always have a body.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class ClientCredentials(NamedTuple):
 
 
 async def token(call: Call) -> Response:
-    """Answer a token request."""
+    """Handle a token request."""
     try:
         raw = await parsing.body(call.request, _MAX_BODY_BYTES)
         form = parse_qs(raw.decode(), keep_blank_values=True, errors="strict")

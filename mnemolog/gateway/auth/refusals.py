@@ -28,7 +28,7 @@ class RefusalLog:
     """A rate-limited log of this process's failed authentications."""
 
     def __init__(self, pause: float = _PAUSE_SECONDS) -> None:
-        """`pause` is the number of seconds that one line summarises."""
+        """`pause` is the interval in seconds that one line summarises."""
         self._pause = pause
         self._counts: Counter[str] = Counter()
         self._reasons: dict[str, None] = {}

@@ -23,7 +23,7 @@ _IN_URLS = "%:/?#[]@!$&'()*+,;=~"
 
 
 def challenge(issuer: Issuer | None, request: Request) -> str:
-    """Return the `WWW-Authenticate` of a 401: at `/mcp`, it says where to find the issuer, if there is one."""
+    """Return the `WWW-Authenticate` header for a 401. At `/mcp`, it points to the issuer, if there is one."""
     if issuer is None or request.scope["path"] != RESOURCE:
         return "Bearer"
     # The scope comes first, because the URL may contain `scope=`, too, and some clients take the first.

@@ -1,4 +1,4 @@
-"""Serve the console's page, styles and scripts from the package: no build step, nothing loaded from elsewhere.
+"""Serve the console's page, styles and scripts from the package, with no build step or external resources.
 
 The files contain no data. The page loads the signed-in user's data from `/console/api`.
 
@@ -53,7 +53,7 @@ def _read(name: str) -> tuple[bytes, str]:
 
 
 def file(request: Request, name: str) -> Response:
-    """Return a file of the console, or 304 if the browser has it already."""
+    """Return a console file, or 304 if the browser has it cached."""
     content, tag = _read(name)
     is_current_version = request.path_params.get("version") == _hash_files()
     headers = {

@@ -31,11 +31,11 @@ from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, ServiceError, invalid
 
 LOGIN_SECONDS = 600
-"""The timeout of a sign-in, in seconds."""
+"""The sign-in timeout in seconds."""
 _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
-"""The console's URL, also below a path: "https://example.com/memory/console"."""
+"""The console's URL, possibly under a path prefix: "https://example.com/memory/console"."""
 _QUOTED_CHARACTERS = 300
 _ISSUER_UNREACHABLE = (
     "the identity provider cannot be reached (see the server's log); try again shortly, or use a token"
@@ -56,7 +56,6 @@ class SpentIds:
     """An in-process deny list of ids. An id may be evicted once it has expired anyway."""
 
     def __init__(self) -> None:
-        """Start without any."""
         self._ends: dict[str, int] = {}
         self._prune_at_ids = _MIN_PRUNED_IDS
 
@@ -73,14 +72,14 @@ class SpentIds:
 
 
 class PendingLogin(NamedTuple):
-    """A sign-in that has begun: where to send the browser, and the cookie that it needs to finish."""
+    """A sign-in in progress: where to send the browser, and the cookie needed to finish."""
 
     url: str
     cookie: str
 
 
 class IssuerLogin:
-    """Begins and finishes sign-ins at the issuer of a gateway."""
+    """Starts and finishes sign-ins at a gateway's issuer."""
 
     def __init__(self, gateway: Gateway) -> None:
         """Sign with a key that is derived from the gateway's token key."""
@@ -169,7 +168,7 @@ class IssuerLogin:
     ) -> Principal:
         """Verify the ID token, and return the principal from the access token, or else from the ID token.
 
-        Raises Problem if the ID token is invalid or of another sign-in, or if the claims give no principal.
+        Raises Problem if the ID token is invalid or from another sign-in, or if the claims give no principal.
         """
         now = self._gateway.clock()
         id_claims = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)

@@ -32,7 +32,7 @@ class Paging(NamedTuple):
 
 
 async def version(call: Call) -> Response:
-    """Return the version of the API, which clients ask for first."""
+    """Return the API version, which clients request first."""
     del call
     return answer(VERSION)
 

@@ -47,7 +47,7 @@ async def append_batch(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Change an event, if it still has the `createdAt` that the caller saw."""
+    """Update an event, if it still has the `createdAt` that the caller saw."""
     sequence = _parse_sequence(call)
     fields: dict[str, Any] = {"sequenceId": sequence}
     token = parsing.get_last_value(parsing.query(call.request), "createdAt")
@@ -126,7 +126,7 @@ async def _parse_batch(call: Call) -> Sequence[Any]:
 
 
 def _drop_unknown_emitter_fields(event: Any) -> Any:
-    """Return an event without unknown fields in its emitter: they are ignored, like those on the top level."""
+    """Drop unknown fields from an event's emitter, since they are ignored like unknown top-level fields."""
     if not isinstance(event, dict) or not isinstance(event.get("emitter"), dict):
         return event
     emitter: Mapping[str, Any] = event["emitter"]

@@ -1,4 +1,4 @@
-"""The table of the routes below `/api/v2`."""
+"""The route table for `/api/v2`."""
 
 from __future__ import annotations
 

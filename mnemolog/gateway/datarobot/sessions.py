@@ -28,7 +28,7 @@ _SHORTEST_SEARCH = 3
 
 
 async def create(call: Call) -> Response:
-    """Create a session; without a lifecycle strategy it is soft-deleted after 180 days.
+    """Create a session. Without a lifecycle strategy, it is soft-deleted after 180 days.
 
     Raises a conflict if its deduplication key is taken.
     """
@@ -42,7 +42,7 @@ async def create(call: Call) -> Response:
 
 
 async def list_sessions(call: Call) -> Response:
-    """List the sessions of a memory space by time of creation.
+    """List the sessions of a memory space by creation time.
 
     Raises ServiceError if the `description` to search for is too short.
     """
@@ -98,7 +98,7 @@ def session_of(row: SessionRow) -> formats.Session:
 
 
 def _parse_if_match(call: Call) -> int | None:
-    """Return the version in `If-Match`, quoted or not; None if it is absent or `*`, which accept any version.
+    """Return the version in `If-Match`, quoted or not, or None if the header is absent or `*`.
 
     Raises ServiceError for any other value.
     """

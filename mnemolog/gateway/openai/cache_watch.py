@@ -1,4 +1,4 @@
-"""Notice that long chats miss the provider's cache, which otherwise shows only on the bill."""
+"""Detect when long chats miss the provider's cache, which otherwise only shows on the bill."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ _LONG_PROMPT_TOKENS = 2_000
 _BYTES_PER_TOKEN = 4
 _MISSES_TO_WARN = 3
 _MOST_MODELS = 1_000
-"""Callers choose the models' names, so their number is limited."""
+"""Callers choose the model names, so their number must be limited."""
 
 
 class CacheWatch:
-    """Warns once for each model whose long turns name no cache, unless it has been seen to cache by itself."""
+    """Warns once per model whose long turns request no caching, unless it has been seen to cache automatically."""
 
     def __init__(self) -> None:
         self._misses_left: dict[str | None, int] = {}
 
     def record_turn(self, model: str | None, request_bytes: int, usage: Json) -> None:
-        """Record an answered turn whose request names no cache. `usage` is empty if the response has none."""
+        """Record an answered turn that did not request caching. `usage` is empty if the response has none."""
         if len(self._misses_left) < _MOST_MODELS:
             self._misses_left.setdefault(model, _MISSES_TO_WARN)
         if not self._misses_left.get(model):
@@ -47,7 +47,7 @@ class CacheWatch:
 
 
 def _has_cached_tokens(usage: Json) -> bool:
-    """Tell whether a response's usage has a cache hit, under OpenAI's, Anthropic's or DeepSeek's name."""
+    """Return whether a response's usage has a cache hit, under OpenAI's, Anthropic's or DeepSeek's name."""
     details = usage.get("prompt_tokens_details")
     if isinstance(details, dict) and details.get("cached_tokens"):
         return True

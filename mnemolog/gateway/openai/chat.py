@@ -1,4 +1,4 @@
-"""What the runtime provides for the chat route: the model, and a place to report to."""
+"""The chat route's dependencies: the model and the metrics."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from mnemolog.domain.ports.chat import ChatModel
 from mnemolog.gateway.openai.cache_watch import CacheWatch
 
 ChatResult = Literal["answered", "not-stored", "caller-left", "model-refused", "model-failed", "refused", "failed"]
-"""How a request has ended. `not-stored`, `refused` and `failed` are mnemolog's own."""
+"""How a request ended. `not-stored`, `refused` and `failed` are caused by mnemolog."""
 
 
 class ChatMetrics(Protocol):
     """Records the requests of the chat route."""
 
     def record_chat(self, result: str, added_seconds: float) -> None:
-        """Record how a request has ended, and how long mnemolog has worked before and after the model."""
+        """Record how a request ended, and the time that mnemolog added before and after the model."""
         ...
 
     def record_cache_marking(self, result: str) -> None:
-        """Record whether a request's history has got a breakpoint for the provider's cache."""
+        """Record whether a cache breakpoint was added to a request's history."""
         ...
 
 

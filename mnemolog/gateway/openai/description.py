@@ -1,4 +1,4 @@
-"""What the chat route does with each kind of request, for `/docs` and the page of routes."""
+"""Descriptions of the chat route's behaviour, for `/docs` and the route reference."""
 
 COMPLETIONS = """\
 Header values are percent-encoded UTF-8. If a required header is missing or contains an unfilled `{{placeholder}}`, the

@@ -66,7 +66,10 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
 
 
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
-    """Parse a filter; None if no row can match. `fields` maps JSON names to row names. Raises ServiceError."""
+    """Parse a filter, or return None if no row can match.
+
+    `fields` maps JSON names to row names. Raises ServiceError.
+    """
     tokens = list(_tokenize(text))
     required_values: dict[str, Any] = {}
     contains: list[Match] = []
@@ -111,7 +114,7 @@ def _tokenize(text: str) -> Iterator[FilterToken]:
         yield FilterToken(match.lastgroup, match.group(), offset + 1)
         offset = _skip_blanks(text, match.end())
     yield FilterToken("end", "", len(text) + 1)
-    # Further end tokens, so that the parser can look ahead without checking the length.
+    # Extra end tokens let the parser look ahead without checking the length.
     yield from (FilterToken("end", "", len(text) + 1) for _ in range(6))
 
 
