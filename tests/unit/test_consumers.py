@@ -15,7 +15,7 @@ def decode_all(transaction):
     return [decode_record(*record) for record in group_by_topic(transaction)[FACTS]]
 
 
-def test_an_erasure_names_what_the_changes_named():
+def test_an_erasure_uses_the_same_ids_and_keys_as_the_changes():
     partition = Partition()
     _, second = decode_all(partition.run(sample_commands.add_message(), sample_commands.add_message()))
     assert isinstance(second.payload, MessageAdded)
@@ -34,5 +34,5 @@ def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
 
 
 @pytest.mark.parametrize("key", [b"ann@example.org", "position", b"\xff", None])
-def test_a_record_that_is_no_fact_is_passed_over(key):
+def test_a_record_that_is_not_a_fact_is_skipped(key):
     assert decode_record(key, b'{"specversion": "1.0"}', [("ce_id", b"\xff")]) is None

@@ -43,6 +43,6 @@ asyncio.run(main())
 """
 
 
-def test_only_this_app_is_changed_and_its_commits_pass_gaps_but_no_unfinished_record(tmp_path):
+def test_only_this_app_is_patched_and_its_commits_skip_gaps_but_no_unfinished_record(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, text=True)
     assert output.split() == ["read_committed", "read_uncommitted", "True", "None", "None", "93", "503"]

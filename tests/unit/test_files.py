@@ -70,7 +70,7 @@ def test_acquire_gives_up_on_a_probe_that_hangs(fcntl, tmp_path: Path) -> None:
         assert not lock.acquire()
 
 
-def test_a_file_keeps_its_old_content_until_the_new_one_is_whole(tmp_path):
+def test_a_file_keeps_its_old_content_until_the_new_one_is_complete(tmp_path):
     path = tmp_path / "file"
     write_atomically(path, b"old")
     with open_atomically(path) as file:
@@ -88,7 +88,7 @@ def test_an_interrupted_write_leaves_only_the_old_file(tmp_path):
     assert {entry: entry.read_bytes() for entry in tmp_path.iterdir()} == {path: b"old"}
 
 
-def test_of_two_writers_the_last_one_wins_whole(tmp_path):
+def test_the_last_of_two_writers_wins_completely(tmp_path):
     path = tmp_path / "file"
     with open_atomically(path) as first:
         first.write(b"first")
@@ -140,7 +140,7 @@ def test_a_secret_is_private_before_its_first_byte(tmp_path):
 
 @needs_modes
 @pytest.mark.usefixtures("no_umask")
-def test_new_folders_are_private_and_an_existing_one_keeps_its_rights(tmp_path):
+def test_new_folders_are_private_and_an_existing_one_keeps_its_permissions(tmp_path):
     shared = tmp_path / "shared"
     shared.mkdir(0o755)
     for path in (shared, shared / "a" / "b", shared / "a" / "b"):

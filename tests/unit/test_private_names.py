@@ -72,7 +72,7 @@ def has_member(cls, name):
 
 
 @pytest.mark.parametrize("library", PRIVATE_NAMES)
-def test_a_library_still_has_the_names(library):
+def test_a_library_still_has_the_private_names_that_we_use(library):
     for path, names in PRIVATE_NAMES[library].items():
         cls = pkgutil.resolve_name(path)
         assert [name for name in names.split() if not has_member(cls, name)] == [], path
@@ -105,7 +105,7 @@ def test_the_files_of_wordfreq_still_have_their_format():
         assert msgpack.load(file, strict_map_key=False)[ord("東")] == "东"
 
 
-def test_python_still_has_the_names():
+def test_python_still_has_the_private_names_that_we_use():
     """Python has no upper bound. Without the hook, a helper process holds folders; without the rest, commands fail."""
     parser = argparse.ArgumentParser()
     commands = parser.add_subparsers()

@@ -65,7 +65,7 @@ def split_form(form):
         ("a b= * c= d", True),
     ],
 )
-def test_a_change_of_parameters_breaks_if_an_old_call_would_fail(current, breaks):
+def test_a_parameter_change_counts_as_a_break_if_an_old_call_would_fail(current, breaks):
     assert bool(find_break(["a", "b=", "*", "c="], current.split())) == breaks
 
 
@@ -89,7 +89,7 @@ def test_each_released_form_of_a_call_is_still_accepted(module):
 
 
 @pytest.mark.parametrize("module", sorted(set(map(name_module, RELEASED_FIELDS))))
-def test_each_released_field_stays(module):
+def test_each_released_field_still_exists(module):
     exports = [export for export in RELEASED_FIELDS if name_module(export) == module]
     released = {(export, field) for export in exports for field in RELEASED_FIELDS[export]}
     current = {(export, field) for export in exports for field in list_fields(pkgutil.resolve_name(export))}
@@ -112,7 +112,7 @@ def test_a_problem_has_both_spellings_of_its_field(name):
 
 
 @pytest.mark.parametrize("module", RELEASED)
-def test_a_released_name_stays(module):
+def test_each_released_name_still_exists(module):
     for name in RELEASED[module]:
         assert pkgutil.resolve_name(f"{module}:{name}") is not None
 

@@ -58,7 +58,7 @@ def run_suite(folder, files, *options):
         (["-m", "medium or slow", "--minutes=0", "-v"], 0, ["test_medium PASSED", "6 passed, 2 skipped"]),
     ],
 )
-def test_only_other_slow_tests_may_be_left_out(tmp_path, options, code, output):
+def test_only_non_essential_slow_tests_may_be_skipped(tmp_path, options, code, output):
     exit_code, printed = run_suite(tmp_path, SUITE, *options)
     assert exit_code == code
     assert all(part in printed for part in output), printed
@@ -122,7 +122,7 @@ def test_each_pattern_names_a_file_that_exists():
         assert any(re.match(pattern.partition("::")[0], file) for file in files), pattern
 
 
-def test_under_a_time_limit_what_is_never_cut_comes_first(tmp_path):
+def test_under_a_time_limit_the_tests_that_are_never_cut_run_first(tmp_path):
     files = SUITE | {"system/folder/test_kill.py": "def test_guarantee_9_a(): pass\ndef test_optional(): pass"}
     options = ["--minutes=60", "--numprocesses=1", "--dist=loadgroup", "-v"]
     _, printed = run_suite(tmp_path, files, *options)

@@ -55,7 +55,7 @@ def test_nothing_is_slower_than_linear(list_subjects, pytestconfig):
 
 
 @needs_timer
-def test_slow_patterns_are_told_from_linear_ones():
+def test_slow_patterns_are_distinguished_from_linear_ones():
     def make_subject(source):
         return Subject(source, partial(partial, re.findall, source), draw_runs(source, 0, SEED))
 
@@ -64,7 +64,7 @@ def test_slow_patterns_are_told_from_linear_ones():
 
 
 @needs_timer
-def test_one_jump_in_linear_work_is_no_finding():
+def test_a_single_jump_in_linear_work_is_not_reported():
     def work(text):
         end = time.thread_time() + len(text) * (1e-6 if len(text) < 10_000 else 3e-6)
         while time.thread_time() < end:
@@ -132,7 +132,7 @@ def find_costly_runs(list_steps, runs, length):
     return {ascii(run): steps for run, steps in costly.items() if steps}
 
 
-def test_the_comparison_tells_quadratic_work_from_linear():
+def test_the_comparison_distinguishes_quadratic_work_from_linear():
     def list_steps(length):
         yield "linear", partial(re.search, r"\d,", "7" * length)
         yield "quadratic", partial(re.search, r"\d+,", "7" * length)
@@ -200,7 +200,7 @@ def test_no_run_of_characters_makes_an_import_quadratic(tmp_path):
     ],
     ids=["many notes under a long heading", "many broken lines"],
 )
-def test_the_parts_of_a_file_do_not_each_cost_the_whole(tmp_path, name, render, length):
+def test_a_file_with_many_parts_is_imported_in_linear_time(tmp_path, name, render, length):
     def list_steps(size):
         yield name, partial(preview_import, tmp_path / name, render(size))
 

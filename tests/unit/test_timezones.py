@@ -11,7 +11,7 @@ from mnemolog.timezones import parse_timezone
 pytestmark = pytest.mark.unit
 
 
-def test_a_zone_knows_its_summer_time():
+def test_a_zone_applies_daylight_saving_time():
     berlin = parse_timezone("Europe/Berlin")
     assert [datetime(2026, month, 1, tzinfo=berlin).utcoffset() for month in (1, 7)] == [
         timedelta(hours=1),
@@ -23,7 +23,7 @@ def test_a_zone_knows_its_summer_time():
     "name",
     ["", "Seoul", "Asia", "Asia/", "+09:00", "../UTC", "/UTC", "zone.tab", "__init__/x", "a\0b", "\ud800", "a/" * 999],
 )
-def test_any_other_text_is_refused_with_an_example(name):
+def test_an_invalid_zone_name_is_refused_with_an_example(name):
     with pytest.raises(ValueError, match=r"^unknown time zone .{2,80}; use an IANA name such as"):
         parse_timezone(name)
 

@@ -32,7 +32,7 @@ def memory(tmp_path, operate):
         yield memory
 
 
-def test_guarantee_7_no_erasure_takes_the_evidence_before_the_hold_ends(memory, operate, capsys):
+def test_guarantee_7_no_erasure_removes_the_evidence_before_the_hold_ends(memory, operate, capsys):
     rule, other_rule = memory.list(user=SHARED)
     memory.delete(other_rule.id)
     memory.retire(rule.id)
@@ -66,7 +66,7 @@ def test_guarantee_7_a_sweep_and_its_preview_spare_only_the_evidence(memory, ope
     assert not memory.list(user=SHARED)
 
 
-def test_guarantee_7_a_deletion_that_is_published_to_the_log_takes_no_shared_memory_during_a_hold(
+def test_guarantee_7_a_deletion_published_directly_to_the_log_removes_no_shared_memory_during_a_hold(
     memory, operate, tmp_path
 ):
     rule, _ = memory.list(user=SHARED)
@@ -83,7 +83,7 @@ def test_guarantee_7_a_deletion_that_is_published_to_the_log_takes_no_shared_mem
         assert memory.count(user=SHARED) == 1
 
 
-def test_guarantee_7_a_server_lets_a_published_deletion_take_all_but_the_evidence(memory, tmp_path):
+def test_guarantee_7_a_server_lets_a_published_deletion_remove_anything_but_the_evidence(memory, tmp_path):
     rule, other_rule = memory.list(user=SHARED)
     memory.close()
 

@@ -23,7 +23,7 @@ def chats(tmp_path):
     assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
 
 
-def test_each_turn_is_resumed_finished_and_regenerated_by_itself(chats):
+def test_each_users_turn_is_resumed_finished_and_regenerated_independently(chats):
     for chat in chats:
         chat.begin_turn("Pay.", idempotency_key="1").finish(call_tool("call"))
         turn = chat.begin_turn("Pay.", idempotency_key="1")
@@ -39,7 +39,7 @@ def test_each_turn_is_resumed_finished_and_regenerated_by_itself(chats):
             chat.begin_turn("Pay twice.", idempotency_key="1")
 
 
-def test_an_erased_chat_stays_erased_and_takes_no_key_from_an_older_one(chats):
+def test_an_erased_chat_stays_erased_and_does_not_block_a_neighbours_key(chats):
     erased, other = chats
     other.add("user", "Hello!")
     erased.add("user", "A secret.", idempotency_key="1")
@@ -70,7 +70,7 @@ def test_each_change_and_deletion_is_decided_once():
         assert story.when(delete_conversation(invoker=user), key="4").facts
 
 
-def test_an_earlier_log_is_decided_as_before_and_its_keys_still_count():
+def test_an_earlier_log_is_decided_as_before_and_its_keys_still_apply():
     story = given(rules=Rules(owner_keys=False))
     neighbour = add_memory(invoker=find_neighbour("acme", "bot"))
     first = story.when(add_memory(), key="1").facts

@@ -36,7 +36,7 @@ def test_under_a_hold_a_conversation_is_renamed_and_every_title_is_kept(send):
     assert [text.count(f"renamed to “{title}”") for title in ("Zebrafinch", "Birds")] == [1, 1]
 
 
-def test_a_renaming_that_meets_an_erasure_leaves_nothing(send, monkeypatch):
+def test_a_rename_that_races_with_an_erasure_leaves_nothing(send, monkeypatch):
     add_rows = Conversations.add_rows
 
     async def erase_first(self, ctx, command):

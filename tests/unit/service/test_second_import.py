@@ -34,7 +34,7 @@ def bring(export, copy):
     return [message.text for message in copy.conversation("shop").messages(withdrawn=False)]
 
 
-def test_each_undo_and_reversal_arrives_once(source, copy):
+def test_each_undo_and_reversal_is_imported_once(source, copy):
     source.conversation("shop").add("user", "Hello!")
     exports = [source.export()]
     selection = {"conversation": "shop"}
@@ -45,7 +45,7 @@ def test_each_undo_and_reversal_arrives_once(source, copy):
             assert bring(export, copy) == expected
 
 
-def test_an_edit_that_was_taken_back_arrives(source, copy):
+def test_the_undo_of_an_edit_is_imported(source, copy):
     chat = source.conversation("shop")
     typo = chat.add("user", "One.")
     edit = chat.begin_turn("Two.", edits=typo.id).question
@@ -78,7 +78,7 @@ def test_a_regenerated_answer_replaces_the_imported_one(source, copy, monkeypatc
         assert bring(export, copy) == ["When?", "At nine.", "Where?", "Here."]
 
 
-def test_the_reversal_of_an_undo_that_an_earlier_release_has_imported_arrives(source, copy, monkeypatch):
+def test_the_reversal_of_an_undo_imported_by_an_earlier_release_is_applied(source, copy, monkeypatch):
     source.conversation("shop").begin_turn("When?").finish("At seven.")
     undo = source.undo(conversation="shop").apply()
     older = source.export()
@@ -93,7 +93,9 @@ def test_the_reversal_of_an_undo_that_an_earlier_release_has_imported_arrives(so
 
 @pytest.mark.parametrize("part_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("mark", [FOLLOWS, ACCEPTS, ERASED_STEP])
-def test_a_mark_names_the_imported_message_even_from_a_later_part(source, copy, monkeypatch, mark, part_bytes):
+def test_a_link_in_metadata_points_to_the_imported_message_even_from_a_later_part(
+    source, copy, monkeypatch, mark, part_bytes
+):
     def link_to(message):
         return {mark: {"reply": message["id"]} if mark == ERASED_STEP else message["id"]}
 

@@ -81,7 +81,7 @@ def test_an_impossible_day_is_explained_without_quoting_it():
 
 
 @pytest.mark.parametrize(("text", "cause"), MISTAKES.items())
-def test_every_entrance_names_the_cause(memory, text, cause):
+def test_every_entry_point_reports_the_cause(memory, text, cause):
     calls = [
         lambda: memory.events(since=text),
         lambda: memory.replay(user="ida", as_of=text),
@@ -102,7 +102,7 @@ def test_every_entrance_names_the_cause(memory, text, cause):
             parse_time(text)
 
 
-def test_a_number_as_of_is_explained(memory):
+def test_a_numeric_as_of_gets_a_clear_error(memory):
     with pytest.raises(Invalid, match="not a number"):
         memory.replay(user="ida", as_of=1_799_064_000)
 

@@ -43,7 +43,7 @@ def test_a_new_memory_is_returned_as_reads_show_it(call):
     assert entry == call("memories.get", id=entry["id"])
 
 
-def test_a_write_returns_its_result_although_it_was_erased_at_once(call, meanwhile):
+def test_a_write_returns_its_result_even_if_it_was_erased_immediately(call, meanwhile):
     meanwhile("people.erase", user="ann")
     batch = call("memories.add_many", memories=[{"text": text, "user": "ann"} for text in "ab"])
     assert [entry["text"] for entry in batch["items"]] == ["a", "b"]

@@ -14,7 +14,7 @@ from mnemolog.settings.settings import Settings
 pytestmark = pytest.mark.unit
 
 
-def test_a_token_is_renewed_early_and_outlasts_a_failed_renewal():
+def test_a_token_is_renewed_early_and_survives_a_failed_renewal():
     now, tokens = 0, ["second", "first"]
 
     def fetch():

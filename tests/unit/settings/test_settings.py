@@ -98,7 +98,9 @@ def test_a_wrong_variable_is_named_with_what_it_must_be(
         ("\xff", "cannot be read"),
     ],
 )
-def test_a_wrong_file_is_named_with_the_setting(text: str, complaint: str, tmp_path: Path) -> None:
+def test_the_error_for_an_invalid_file_names_the_file_and_the_setting(
+    text: str, complaint: str, tmp_path: Path
+) -> None:
     """Also where it is no TOML, or no text at all."""
     file = tmp_path / "m.toml"
     file.write_bytes(text.encode("latin-1"))
@@ -108,7 +110,7 @@ def test_a_wrong_file_is_named_with_the_setting(text: str, complaint: str, tmp_p
     assert str(file) in str(error.value)
 
 
-def test_a_file_that_is_not_there_is_an_error(tmp_path: Path) -> None:
+def test_a_missing_config_file_is_an_error(tmp_path: Path) -> None:
     """It was asked for by name."""
     with pytest.raises(BadConfiguration, match=r"nowhere\.toml cannot be read"):
         load({}, tmp_path / "nowhere.toml")
@@ -132,13 +134,13 @@ def test_a_toml_syntax_error_names_the_line_and_the_likely_cause(line: str, says
     assert "localhost" not in str(refused.value)
 
 
-def test_a_wrong_option_is_named_as_it_was_given() -> None:
+def test_the_error_for_an_invalid_option_names_it_as_it_was_typed() -> None:
     """With its dashes."""
     with pytest.raises(BadConfiguration, match="--port must be a whole number, not 'x'"):
         load({"port": "x"})
 
 
-def test_no_auth_is_refused_on_an_address_that_others_reach() -> None:
+def test_no_auth_is_refused_on_a_public_address_unless_explicitly_allowed() -> None:
     """Unless that is said to be meant."""
     assert load({"no_auth": True}).no_auth
     with pytest.raises(BadConfiguration, match=r"MNEMOLOG_NO_AUTH would let anyone.*MNEMOLOG_NO_AUTH_ANYWHERE"):
@@ -158,7 +160,7 @@ def test_every_setting_is_described_with_its_variable_value_and_meaning() -> Non
     assert "4711" in text
 
 
-def test_a_key_is_shown_nowhere() -> None:
+def test_a_secret_key_is_never_displayed() -> None:
     """Not in what the settings are described as, and not where they are printed."""
     settings = Settings(qdrant_key="s3cret", token_key="5e" * 32)
     for shown in (
@@ -202,7 +204,7 @@ def test_settings_that_contradict_each_other_are_refused(options: dict[str, str]
         load(options)
 
 
-def test_a_secret_may_lie_in_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_secret_can_be_read_from_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As orchestrators mount them; the secret and its file together are a contradiction, and no secret is ever told."""
     held = tmp_path / "secret"
     held.write_text("5e" * 32 + "\n")
@@ -259,7 +261,7 @@ def test_config_check_says_that_a_folder_ignores_the_token_key(monkeypatch, caps
     assert ("note: MNEMOLOG_TOKEN_KEY has no effect" in capsys.readouterr().out) == is_ignored
 
 
-def test_every_secret_is_a_setting_that_is_not_printed() -> None:
+def test_every_secret_setting_is_left_out_of_repr() -> None:
     """Also not by a trace that shows the settings."""
     known = {f.name: f for f in fields(Settings)}
     assert known.keys() >= SECRETS
@@ -310,12 +312,12 @@ def test_invalid_connection_settings_are_rejected(options: dict[str, object], na
 
 
 @pytest.mark.parametrize("servers", ["kafka", "a:9092, b:9092,", "[::1]:9092,::1", "10.0.0.1:9092"])
-def test_servers_are_named_as_kafkas_clients_take_them(servers: str) -> None:
+def test_kafka_servers_are_accepted_in_the_forms_that_kafkas_clients_use(servers: str) -> None:
     """With a port or without, and by any kind of address."""
     assert load({"kafka": servers}).kafka == servers
 
 
-def test_a_certificate_and_another_key_do_not_go_together(tmp_path: Path) -> None:
+def test_a_certificate_with_a_mismatched_key_is_rejected(tmp_path: Path) -> None:
     """What TLS would only say at the first connection is said at the start; what belongs together is taken."""
     authority = Authority(tmp_path)
     one, other = authority.client("one"), authority.client("other")
@@ -353,7 +355,7 @@ def test_unsafe_issuer_settings_are_rejected(options: dict[str, object], named: 
 @pytest.mark.parametrize(
     "text", ["port = 8095", "MNEMOLOG_PORT = 8095", "Port = '8095'\r\n", "[mnemolog]\nport = 8095", "\ufeffport = 8095"]
 )
-def test_a_file_may_name_settings_as_they_are_shown(text: str, tmp_path: Path) -> None:
+def test_a_config_file_may_use_variable_names_for_settings(text: str, tmp_path: Path) -> None:
     """`config show` lists variables; whoever copies one, or saves the file on Windows, means the same setting."""
     file = tmp_path / "m.toml"
     file.write_bytes(text.encode())
@@ -363,7 +365,7 @@ def test_a_file_may_name_settings_as_they_are_shown(text: str, tmp_path: Path) -
         load({}, file)
 
 
-def test_the_home_folder_is_found_wherever_a_path_stands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tilde_is_expanded_in_every_path_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No shell replaces `~` in `--data=~/x`, in a variable with quotes, or in a file."""
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "key").write_bytes(b"\xef\xbb\xbf" + b"ab" * 32 + b"\r\n")
@@ -409,7 +411,7 @@ def test_the_default_rate_limit_allows_a_burst_of_a_thousand_requests() -> None:
     assert any(limits.throttle_request("acme", 0) for _ in range(10_000))
 
 
-def test_a_certificate_with_a_byte_order_mark_is_refused_by_that_name(tmp_path: Path) -> None:
+def test_the_error_for_a_certificate_with_a_byte_order_mark_says_so(tmp_path: Path) -> None:
     """OpenSSL says that there is no certificate in it, and whoever looks sees one."""
     file = tmp_path / "ca.pem"
     file.write_text("-----BEGIN CERTIFICATE-----", "utf-8-sig")
@@ -418,7 +420,7 @@ def test_a_certificate_with_a_byte_order_mark_is_refused_by_that_name(tmp_path: 
 
 
 @pytest.mark.parametrize("name", ["REDIS", "QDRANT", "OIDC_ISSUER", "EXTRACT_URL"])
-def test_a_url_that_cannot_be_split_is_named(run, monkeypatch, name):
+def test_the_error_for_an_unparsable_url_names_its_setting(run, monkeypatch, name):
     monkeypatch.setenv(f"MNEMOLOG_{name}", "redis://[x" if name == "REDIS" else "https://[x")
     refused = run("tokens", "list")
     assert (refused.code, f"MNEMOLOG_{name}" in refused.err) == (2, True)

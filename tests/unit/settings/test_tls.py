@@ -66,7 +66,7 @@ def ask_blocking(peer, context):
 
 
 @pytest.mark.parametrize("ask", [ask_on_loop, ask_blocking])
-def test_a_client_of_kafka_follows_the_files(tmp_path, ask, caplog):
+def test_a_kafka_client_picks_up_renewed_certificates(tmp_path, ask, caplog):
     site = Site(tmp_path)
     first_server = site.context
     context = kafka_options(site.make_settings("kafka", kafka_tls=True))["ssl_context"]
@@ -84,7 +84,7 @@ def test_a_client_of_kafka_follows_the_files(tmp_path, ask, caplog):
         site.ask_name(ask, context)
 
 
-def test_a_pooled_connection_to_redis_follows_the_files(tmp_path):
+def test_a_pooled_redis_connection_picks_up_renewed_certificates(tmp_path):
     site = Site(tmp_path)
     connection = redis(site.make_settings("redis", redis="rediss://localhost")).pool(None).make_connection()
     assert site.ask_name(ask_on_loop, connection._connection_arguments()["ssl"]) == b"first"

@@ -30,7 +30,7 @@ def service() -> Iterator[str]:
         yield url
 
 
-def test_pins_are_read_whatever_follows_them() -> None:
+def test_pins_are_read_without_their_markers_and_comments() -> None:
     """Markers and comments are not part of a version."""
     assert pins(PINNED) == [("new", "2.1.post1"), ("old-one", "1.0")]
 
@@ -57,7 +57,9 @@ def test_a_captive_portals_page_counts_as_not_checked(
     assert "Advisories are not checked" in capsys.readouterr().err
 
 
-def test_without_a_network_it_says_that_nothing_was_checked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_without_a_network_the_check_passes_and_says_that_nothing_was_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """And does not fail."""
     (tmp_path / "constraints.txt").write_text(PINNED)
     assert main(tmp_path, f"http://127.0.0.1:{free_port()}") == 0

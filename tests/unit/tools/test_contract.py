@@ -49,7 +49,7 @@ def refs(value: Any) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
-def test_each_golden_record_is_valid_by_its_schema(path: Path) -> None:
+def test_each_golden_record_matches_its_schema(path: Path) -> None:
     """The value by the schema of its type, the headers by the AsyncAPI message; a value with more or less is not."""
     record = json.loads(path.read_text("utf-8"))
     schema = document(f"schemas/{path.parent.name}/{path.stem}.json")
@@ -74,7 +74,7 @@ def checked(public: str, message: bytes, signature: str) -> None:
     Ed25519PublicKey.from_public_bytes(bytes.fromhex(public)).verify(bytes.fromhex(signature), message)
 
 
-def test_the_signature_vectors_are_what_the_documentation_says() -> None:
+def test_the_signature_vectors_match_the_documentation() -> None:
     """Messages put together by hand from the texts in the file; each signature holds, by the key that it names."""
     found = document("signature-vectors.json")
     for one in found["keys"].values():
@@ -115,7 +115,7 @@ def test_the_signed_commands_of_the_vectors_are_accepted() -> None:
         assert isinstance(decide(State(MemorySnapshot(bytes(32))), envelope, at, START, rules), list)
 
 
-def test_no_file_is_left_of_a_type_that_is_gone() -> None:
+def test_the_schema_folders_contain_exactly_the_declared_types() -> None:
     """In the folders of schemas lies what the catalogue declares, and nothing else."""
     for folder, declared in (("commands", COMMANDS), ("facts", FACTS)):
         assert {path.stem for path in (ROOT / "docs/schemas" / folder).iterdir()} == set(declared)
@@ -147,14 +147,14 @@ def test_every_reference_of_the_asyncapi_document_resolves() -> None:
     ],
     ids=str,
 )
-def test_each_outcome_is_valid_by_its_schema(result: Accepted | Rejected) -> None:
+def test_each_outcome_matches_its_schema(result: Accepted | Rejected) -> None:
     """Accepted, repeated, and rejected for each reason."""
     schema = document("asyncapi.json")["components"]["schemas"]["Outcome"]
     value = json.loads(encode_outcome(Outcome("id", result, Position(0, 1), Position(0, 0))).value)
     Draft202012Validator(schema).validate(value)
 
 
-def test_the_routing_vectors_are_what_the_page_says() -> None:
+def test_the_routing_vectors_match_the_documentation() -> None:
     """Computed anew, with the rule in docs/reference/formats.md and none of our code."""
     found = document("routing-vectors.json")
     assert found["hashed"]

@@ -63,7 +63,7 @@ def make_event(kind, **data):
     return [str(DOCS / "schemas" / "events" / f"{kind}.json"), event | {"datacontenttype": "Application/JSON"}]
 
 
-def test_every_schema_compiles_and_tells_good_events_from_bad_ones():
+def test_every_schema_compiles_and_distinguishes_good_events_from_bad_ones():
     turn = {"user": 42, "conversation": "shop", "messages": [{"role": "user", "content": "Hello."}]}
     good = [make_event("conversations.add.v1", **turn), make_event("memories.add.v1", user="ann", text="Likes tea.")]
     bad = [make_event("conversations.add.v1", **turn, given=[{"id": "7", "version": 1}]), make_event("memories.add.v1")]

@@ -50,7 +50,7 @@ def test_metrics_routes_and_schemas_have_generated_pages(pages: Path) -> None:
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
 
-def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
+def test_a_broken_link_is_refused(tmp_path: Path) -> None:
     """With the page and the target; a link to a file of the repository leads to its text."""
     (tmp_path / "docs").mkdir()
     for name in (

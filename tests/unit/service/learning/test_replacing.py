@@ -115,7 +115,7 @@ def test_a_small_model_is_not_even_offered_an_unrelated_memory(learn, model):
     ],
     ids=["retired", "emigrated"],
 )
-def test_a_model_that_passes_the_hard_controls_sees_a_distant_change(learn, change):
+def test_a_model_that_passes_the_hard_controls_detects_a_distant_change(learn, change):
     def pick(options, pair):
         return "changed A" if pair is None else "outdated" if tuple(pair) == change else options[0]
 
@@ -134,7 +134,7 @@ def test_a_confirmed_change_needs_no_shared_word(learn):
     assert list_texts(learn(MOVE, outdate_all_but_the_controls)) == [MOVE[1]]
 
 
-def test_a_model_that_takes_any_similar_note_for_a_change_retires_only_close_ones(learn):
+def test_a_model_that_mistakes_similar_notes_for_changes_retires_only_close_ones(learn):
     """Like a small model, it tells only unrelated notes apart."""
     illnesses = ("The user has asthma.", "The user has diabetes.")
     degrees = ("The user has a degree in physics.", "The user has a degree in music.")
@@ -149,14 +149,14 @@ def test_a_model_that_takes_any_similar_note_for_a_change_retires_only_close_one
 
 
 @pytest.mark.parametrize("verdict", ["valid", "same", "perhaps", None])
-def test_both_stay_unless_the_question_about_the_pair_agrees(learn, verdict):
+def test_both_memories_stay_unless_the_model_confirms_the_change_for_the_pair(learn, verdict):
     def pick(options, pair):
         return verdict if pair == list(MOVE) else outdate_all_but_the_controls(options, pair)
 
     assert list_texts(learn(MOVE, pick)) == sorted(MOVE)
 
 
-def test_a_pin_stays_and_outlives_the_deletion_of_a_later_memory(learn, memory):
+def test_a_pinned_memory_stays_and_survives_the_deletion_of_a_later_memory(learn, memory):
     pinned, later = sorted(
         learn(ALIKE[:2], always("changed A", "outdated"), lambda entry: memory.update(entry.id, pinned=True)),
         key=lambda entry: not entry.pinned,

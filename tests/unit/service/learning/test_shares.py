@@ -65,7 +65,7 @@ def test_a_tenants_only_active_user_gets_all_its_tokens(app):
     assert spend_all(app, tenant, "ann") == [1_000]
 
 
-def test_while_others_are_active_a_user_gets_half_of_the_rest_and_a_program_all(app):
+def test_while_others_are_active_a_user_gets_half_of_the_remaining_tokens_and_a_program_all(app):
     tenant = uuid.uuid4().hex
     say(app.connect(tenant, "bob"), "Hello.")
     assert spend_all(app, tenant, "ann", "bob", "ann", None) == [500, 250, 0, 250]
@@ -84,7 +84,7 @@ def test_a_user_whose_share_is_spent_gets_429_and_another_still_learns(app):
     assert expect(bob("POST", "/conversations/chat/learn", {}))["added"]
 
 
-def test_a_spaces_unknown_model_stops_only_its_owner(app, model):
+def test_an_unknown_model_in_a_space_blocks_only_its_owner(app, model):
     def have_extracted(send, user, **space):
         space = expect(send("POST", "/api/v2/memory/new/", space))["memorySpaceId"]
         session = open_session(send, user, space, lifecycleStrategies=[DUE])[1]

@@ -32,7 +32,7 @@ def read_date(model):
     return json.loads(model.questions[-1].splitlines()[-1])["date"]
 
 
-def test_the_zone_of_a_call_goes_before_the_setting(tmp_path, model):
+def test_a_calls_time_zone_overrides_the_setting(tmp_path, model):
     cases = [
         (MORNING_IN_SEOUL, None, "2026-06-10 Wednesday"),
         (MORNING_IN_SEOUL, "UTC", "2026-06-09 Tuesday"),
@@ -59,7 +59,7 @@ def test_the_asynchronous_client_takes_a_zone(tmp_path, model):
     assert read_date(model) == "2026-06-10 Wednesday"
 
 
-def test_the_shell_takes_a_zone_and_refuses_an_unknown_one(tmp_path, model, monkeypatch, capsys):
+def test_the_command_line_accepts_a_zone_and_refuses_an_unknown_one(tmp_path, model, monkeypatch, capsys):
     with open_memory(tmp_path, model) as memory:
         memory.conversation("chat", user="ann").add("user", TEXT, created=MORNING_IN_SEOUL)
     for name, value in {"MODEL": "hashing", "EXTRACT_URL": model.url, "EXTRACT_MODEL": "small"}.items():

@@ -44,7 +44,7 @@ def learn(person, served, monkeypatch):
 
 
 @pytest.mark.parametrize(("statement", "is_trusted"), [("He put me on sertraline.", False), ("On Zoloft.", True)])
-def test_an_erasure_plan_has_the_message_that_the_model_names(learn, person, statement, is_trusted):
+def test_an_erasure_plan_includes_the_message_that_the_model_cites(learn, person, statement, is_trusted):
     texts = ["My doctor is Ivo Marsh at the Linden Clinic.", "What did he prescribe?", statement]
     notes = {statement: "The user's doctor Ivo Marsh at the Linden Clinic prescribed sertraline."}
     (entry,) = learn(texts, notes, is_trusted=is_trusted).added
@@ -61,7 +61,7 @@ def test_an_erasure_plan_has_the_message_that_the_model_names(learn, person, sta
     ],
     ids=["the assistant's words", "a date", "a choice"],
 )
-def test_only_a_trusted_model_overrules_the_checks_by_words(learn, texts, notes, is_trusted):
+def test_only_a_trusted_model_overrides_the_keyword_checks(learn, texts, notes, is_trusted):
     learned = learn(texts, notes, is_trusted=is_trusted)
     assert (len(learned.added), len(learned.dropped)) == (is_trusted, not is_trusted)
 

@@ -58,7 +58,7 @@ def tell(person, *names):
     return [say(person, name, TEXTS[name]) for name in names][-1]
 
 
-def test_a_change_retires_all_twins_and_shows_once(person):
+def test_a_change_retires_all_duplicates_and_appears_once(person):
     learned = tell(person, "due", "nervous", "may")
     (may,) = learned.added
     assert {(entry.text, entry.replaced_by) for entry in learned.replaced} == {(DUE, may.id), (NERVOUS, may.id)}
@@ -69,14 +69,14 @@ def test_a_change_retires_all_twins_and_shows_once(person):
     assert [item.corrected_by for item in items if "April" in item.text] == [(may.id,)] * 2
 
 
-def test_twins_within_one_piece_are_retired_too(person):
+def test_duplicates_within_one_piece_are_retired_too(person):
     tell(person, "due")
     say(person, "chat", TEXTS["nervous"], "Good luck.", TEXTS["may"], "Good.", TEXTS["june"])
     assert list_texts(person) == [JUNE]
 
 
 @WAYS
-def test_twins_return_with_the_last_change_that_stands(person, way):
+def test_duplicates_return_when_the_last_remaining_change_is_removed(person, way):
     tell(person, "due", "nervous", "may", "june")
     take_back(person, "may", way)
     assert list_texts(person) == [JUNE]
@@ -84,7 +84,7 @@ def test_twins_return_with_the_last_change_that_stands(person, way):
     assert list_texts(person) == [NERVOUS, DUE]
 
 
-def test_an_undo_shows_the_twins_that_it_restores_and_can_be_reversed(person):
+def test_an_undo_lists_the_duplicates_that_it_restores_and_can_be_reversed(person):
     tell(person, "due", "nervous", "may")
     plan = person.undo(conversation="may")
     assert sorted(change.text for change in plan.changes if change.action == "restore") == [NERVOUS, DUE]
@@ -94,7 +94,7 @@ def test_an_undo_shows_the_twins_that_it_restores_and_can_be_reversed(person):
 
 
 @pytest.mark.parametrize("pinned", [DUE, NERVOUS])
-def test_a_pin_passes_to_the_change_and_back_to_its_own_twin(person, pinned):
+def test_a_pin_passes_to_the_change_and_back_to_the_original_duplicate(person, pinned):
     tell(person, "due", "nervous")
     person.update(next(entry.id for entry in person.list() if entry.text == pinned), pinned=True)
     tell(person, "may")
@@ -109,13 +109,13 @@ def test_deleting_a_change_erases_all_that_it_replaced(person):
     assert person.count() == person.count(retired=True) == 0
 
 
-def test_a_twin_whose_lineage_does_not_fit_into_one_erasure_stays(person, monkeypatch):
+def test_a_duplicate_is_kept_if_its_lineage_does_not_fit_into_one_erasure(person, monkeypatch):
     monkeypatch.setattr(lineage, "LINEAGE_LIMIT", 2)
     tell(person, "due", "nervous", "may")
     assert list_texts(person) == [DUE, MAY]
 
 
-def test_twins_and_merged_repeats_move_with_an_export(memory, person):
+def test_duplicates_and_merged_repeats_survive_an_export_and_import(memory, person):
     tell(person, "due", "nervous", "may", "both", "van")
     name = uuid.uuid4().hex
     memory.import_person(person.export(), user=name)
@@ -149,7 +149,7 @@ def test_a_merged_repeat_can_be_restored(person):
     assert list_texts(person) == [BOTH, VAN]
 
 
-def test_the_removal_of_one_item_leaves_its_list(person, served, monkeypatch):
+def test_removing_one_item_does_not_retire_its_list(person, served, monkeypatch):
     monkeypatch.setattr(served.says, "choose", lambda line: "changed A" if line["new"] == NO_BOAT else "none")
     tell(person, "both", "sunk")
     assert list_texts(person) == [BOTH, NO_BOAT]
@@ -157,7 +157,7 @@ def test_the_removal_of_one_item_leaves_its_list(person, served, monkeypatch):
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
-def test_in_any_order_of_undos_and_erasures_the_latest_deadline_that_stands_is_known(tmp_path, served, seed):
+def test_the_latest_remaining_deadline_is_known_after_any_order_of_undos_and_erasures(tmp_path, served, seed):
     dice = random.Random(seed)
     with open_memory(served, tmp_path) as memory:
         for user in "abc":

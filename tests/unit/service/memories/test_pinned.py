@@ -12,7 +12,7 @@ def texts(call):
     return lambda **query: [entry["text"] for entry in call("memories.page", **query)["items"]]
 
 
-def test_lists_select_by_the_pin_in_order_of_creation(call, texts):
+def test_lists_filter_by_pin_in_order_of_creation(call, texts):
     tea, _, nuts, gone = (
         call("memories.add", text=text, user="ann", pinned=pinned)
         for text, pinned in [("tea", False), ("rum", False), ("nuts", True), ("gone", True)]
@@ -39,7 +39,7 @@ def test_people_who_share_a_slot_do_not_share_pins(call, context, texts):
     assert texts(user="ann", agent="assistant", pinned=True) == []
 
 
-def test_a_write_that_does_not_name_the_pin_keeps_it_and_an_undo_brings_it_back(call, texts):
+def test_a_write_without_the_pin_field_keeps_the_pin_and_an_undo_restores_it(call, texts):
     diet = {"user": "ann", "key": "diet"}
     call("memories.add", text="no nuts", pinned=True, **diet)
     assert call("memories.add", text="no peanuts", **diet)["pinned"]

@@ -39,42 +39,42 @@ def read(call):
 
 
 @pytest.mark.parametrize("roles", [("assistant", "user"), ("user", "assistant")])
-def test_equal_replies_stay_with_their_questions_and_equal_exchanges_take_one_place(say, read, roles):
+def test_equal_replies_stay_with_their_questions_and_equal_exchanges_appear_once(say, read, roles):
     for food, reply in [("peanuts", "Yes."), ("eggs", "No."), ("eggs", "Yes."), ("peanuts", "Yes.")]:
         say([{"role": roles[0], "text": f"Are you allergic to {food}?"}, {"role": roles[1], "text": reply}])
     assert read() == "eggs? No. eggs? Yes. peanuts? Yes."
 
 
-def test_a_reply_is_not_passed_on_to_the_question_before_an_erased_one(call, form, read):
+def test_a_reply_is_not_attached_to_the_question_before_an_erased_one(call, form, read):
     for message in form[1:3]:
         call("conversations.delete_message", id=message["id"])
     assert read(threshold=0) == "peanuts? … No. eggs? Yes. milk? No."
 
 
-def test_where_skip_last_and_exclude_hold_for_each_half(form, read):
+def test_where_skip_last_and_exclude_apply_to_both_question_and_reply(form, read):
     assert read(where={"role": "assistant"}) == "peanuts? … shellfish? … eggs? … milk?"
     assert read(where={"role": "user"}) == ""
     assert read(conversation="form", skip_last=3) == "peanuts? Yes. shellfish? No. eggs?"
     assert read(exclude=[{"id": message["id"], "version": 1} for message in form[1:6]]) == "peanuts? … milk? No."
 
 
-def test_previous_messages_keep_their_equal_replies_and_come_once(form, read):
+def test_previous_messages_keep_their_equal_replies_and_appear_once(form, read):
     assert read("hello", conversation="new", previous=6) == "shellfish? No. eggs? Yes. milk? No."
     assert read(conversation="new", previous=3) == "peanuts? Yes. shellfish? No. eggs? Yes. milk? No."
 
 
-def test_a_small_budget_takes_both_halves_or_neither(form, read):
+def test_a_small_budget_includes_both_question_and_reply_or_neither(form, read):
     blocks = {read(budget=budget) for budget in range(50, 200, 7)}
     assert len(blocks) > 3
     assert all(re.fullmatch(r"((… )?\w+\? (Yes|No)\. ?)*", block) for block in blocks)
 
 
-def test_an_answer_was_given_both_halves(call, form):
+def test_an_answers_sources_include_both_question_and_reply(call, form):
     turn = call("turns.begin", name="later", user="ann", question="What are you allergic to?")
     assert [item["id"] for item in turn["given"]] == [message["id"] for message in form]
 
 
-def test_the_answer_of_an_overlapping_turn_stands_under_its_own_question(call, read):
+def test_the_answer_of_an_overlapping_turn_appears_under_its_own_question(call, read):
     chat = {"name": "chat", "user": "ann"}
     first, _ = (call("turns.begin", **chat, question=f"Are you allergic to {food}?") for food in ("eggs", "milk"))
     call("turns.finish", **chat, id=first["question"]["id"], answer="Yes.", given=[])

@@ -26,7 +26,7 @@ def find(call):
     ]
 
 
-def test_only_what_this_person_and_agent_said_is_searched(call, context, say, find):
+def test_only_this_persons_messages_with_this_agent_are_searched(call, context, say, find):
     say("tea of ann")
     say("tea of bob", user="bob")
     say("tea with the cook", agent="cook")
@@ -39,7 +39,7 @@ def test_only_what_this_person_and_agent_said_is_searched(call, context, say, fi
             call(operation, context("bob"), query="tea", user="ann")
 
 
-def test_filters_hold_before_the_limit(say, find):
+def test_filters_are_applied_before_the_limit(say, find):
     say("tea", created="2024-05-07T23:59:59Z")
     say("coffee, rarely tea", conversation="other", created="2024-05-08T23:00:00Z")
     say("tea", created="2024-05-09T00:00:00Z")
@@ -59,7 +59,7 @@ def test_a_context_leaves_out_the_last_messages_of_its_own_conversation(call, sa
     assert call("recall.context", query="tea", user="bob") == nothing
 
 
-def test_a_record_shows_what_was_given_and_what_became_of_it(call, context, say):
+def test_a_record_shows_an_answers_sources_and_their_current_state(call, context, say):
     memories = [call("memories.add", text=text, user="ann") for text in ("same", "old", "retired", "erased")]
     foreign = call("memories.add", text="secret", user="bob")
     given = [{"id": one["id"], "version": 1} for one in (*memories, foreign, say("question"), say("x", user="bob"))]
@@ -87,7 +87,7 @@ def test_a_record_shows_what_was_given_and_what_became_of_it(call, context, say)
     assert call("answers.page", id=foreign["id"])["items"] == []
 
 
-def test_without_a_record_the_question_of_that_turn_is_searched_in_the_past(call, say):
+def test_without_a_record_the_sources_are_reconstructed_by_searching_the_past(call, say):
     call("memories.add", text="likes tea", user="ann")
     say("hello")
     say("tea?")
@@ -124,7 +124,7 @@ def test_the_past_is_ranked_and_filtered_like_the_present(call, options, later):
     assert [hit["score"] for hit in past] == pytest.approx([hit["score"] for hit in live], abs=1e-5)
 
 
-def test_among_equals_the_identical_text_comes_first(call, say, find):
+def test_among_equal_scores_the_identical_text_comes_first(call, say, find):
     texts = ["Mood today" + "!" * n for n in range(8)]
     call("memories.add_many", memories=[{"text": text, "user": "ann"} for text in texts])
     for text in texts:
@@ -135,7 +135,7 @@ def test_among_equals_the_identical_text_comes_first(call, say, find):
             assert call("memories.search", query=text, user="ann", mode=mode, limit=1)["items"][0]["text"] == text
 
 
-def test_a_record_tells_who_said_a_message_and_when(call, context, say):
+def test_a_record_shows_who_sent_a_message_and_when(call, context, say):
     question = say("tea?", name="Ann B.", created="2024-05-09T08:00:00Z")
     given = [{"id": row["id"], "version": 1} for row in (question, say("secret", user="bob", name="Bob"))]
     answer = say("yes", "assistant", given=given)

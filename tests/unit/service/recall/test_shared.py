@@ -98,7 +98,7 @@ def test_a_follow_up_keeps_the_rule_of_its_request(memory):
     assert f"shared memory: {RULE}" in chat.begin_turn("Yes, please.").system
 
 
-def test_the_audience_is_the_agent_and_those_who_name_it(memory, shared_folder):
+def test_a_shared_memory_reaches_its_agent_and_those_who_include_that_agent(memory, shared_folder):
     memory.add(RULE, user=SHARED, agent="team:sales")
     assert list_shared(memory) == []
     assert list_shared(memory, also=["team:sales"]) == [RULE]
@@ -136,7 +136,7 @@ def test_an_overview_gets_only_the_pinned_ones(memory):
     assert len(list_shared(memory, f"People ask: {question} Do people ask it often?")) == 2
 
 
-def test_pins_follow_the_persons_own_and_take_none_of_the_three_places(memory):
+def test_shared_pins_follow_the_persons_own_and_do_not_count_towards_the_limit_of_three(memory):
     memory.add_many(
         [{"text": f"Printer rule {n}: on each floor, it is serviced.", "pinned": True} for n in range(3)], user=SHARED
     )
@@ -163,7 +163,7 @@ def test_a_shared_text_cannot_forge_a_line(memory):
     ]
 
 
-def test_a_recalled_answer_carries_the_correction_of_its_rule(memory):
+def test_a_recalled_answer_notes_that_its_shared_source_has_changed(memory):
     rule = memory.add("The agency Fenwick books hotel rooms.", user=SHARED)
     memory.conversation("monday", user="ann").begin_turn("Who books hotel rooms?").finish("Fenwick books hotel rooms.")
     memory.update(rule.id, text="The agency Egencia books hotel rooms.")
@@ -203,7 +203,7 @@ def test_a_turn_finds_unindexed_shared_memories_by_keywords_without_waiting(memo
     assert set(waits) == {0}
 
 
-def test_a_rule_is_found_although_its_vector_arrives_amid_the_search(memory, monkeypatch):
+def test_a_rule_is_found_although_its_vector_arrives_during_the_search(memory, monkeypatch):
     memory.add("handbook / Office: Lunch is at noon.", user=SHARED)
     memory.retire(memory.add(f"handbook / Travel: {RULE.replace('140', '410')}", user=SHARED).id)
     rule = memory.add(f"handbook / Travel: {RULE}", user=SHARED)
@@ -233,7 +233,7 @@ def test_an_answer_is_stored_and_recalled_while_the_shared_partition_is_unavaila
     assert f"assistant: {RULE}" in memory.context(QUESTION, user="ann", include=["messages"], threshold=0).text
 
 
-def test_no_conversation_and_no_view_has_the_shared_name(memory):
+def test_the_shared_name_cannot_be_used_for_a_conversation_or_a_view(memory):
     memory.conversation("chat", user="ann").add("user", "Pay me.")
     chat = memory.conversation("chat", user=SHARED)
     for write in (
@@ -273,7 +273,9 @@ def write_rule(name, sentences):
         ("Her tortoise ate {} dandelions before it fell asleep under a wheelbarrow.", 2),
     ],
 )
-def test_whole_rules_pass_half_of_the_budget_only_if_the_persons_lines_match_weakly(memory, own_text, whole_count):
+def test_whole_rules_exceed_half_of_the_budget_only_if_the_persons_own_lines_match_weakly(
+    memory, own_text, whole_count
+):
     rules = [write_rule(name, 23) for name in ("sales", "legal", "design")]
     memory.add_many([{"text": text} for text in rules], user=SHARED)
     memory.add_many([{"text": own_text.format(n)} for n in range(30)], user="ann")
@@ -284,7 +286,7 @@ def test_whole_rules_pass_half_of_the_budget_only_if_the_persons_lines_match_wea
     assert sum(not item.shared for item in items) >= 6
 
 
-def test_a_cut_rule_keeps_its_headings_and_says_that_it_is_incomplete(memory):
+def test_a_truncated_rule_keeps_its_headings_and_says_that_it_is_incomplete(memory):
     headings = "Travel: Europe / Costs: 2026: "
     filler = "The kitchen is cleaned on Fridays. " * 100
     memory.add(f"{headings}{filler}{RULE} {filler}", user=SHARED, metadata={"section": "Costs: 2026"})
@@ -320,7 +322,7 @@ def write_steps(first, last):
 
 
 @pytest.mark.parametrize(("query", "is_found"), [("how to renew?", True), ("How to renew a pass?", False)])
-def test_a_section_that_is_asked_by_its_heading_beats_texts_with_the_same_words(memory, query, is_found):
+def test_a_section_requested_by_its_heading_beats_texts_with_the_same_words(memory, query, is_found):
     section = f"Badges / How to renew: {write_steps(1, 3)}"
     share_sections(memory, section, *(f"Desk {n}: Ask how to renew a pass." for n in range(20)))
     assert (section in list_shared(memory, query, threshold=0)) == is_found
@@ -335,7 +337,7 @@ def test_the_parts_of_a_procedure_get_room_before_another_section(memory):
 
 
 @pytest.mark.parametrize(("query", "shown"), [("Safe", "Safe: 1. Turn"), ("Where is the safe's key?", "the key")])
-def test_a_cut_procedure_keeps_its_first_step_unless_a_later_one_is_asked_for(memory, query, shown):
+def test_a_truncated_procedure_keeps_its_first_step_unless_a_later_one_is_requested(memory, query, shown):
     share_sections(memory, f"Safe: {write_steps(1, 20)}\n21. Shut the safe, and hide the key.")
     (text,) = list_shared(memory, query, threshold=0, budget=250)
     assert shown in text

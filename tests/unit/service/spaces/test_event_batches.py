@@ -13,7 +13,7 @@ def make_event(**fields):
     return SessionEvent(**{"user": "ida", "session": "order-7", "type": "note"} | fields)
 
 
-def test_one_expected_guards_the_whole_batch(memory, user, order):
+def test_one_expected_value_guards_the_whole_batch(memory, user, order):
     assert order.add_many(TWO, expected=0) == order.events()
     with pytest.raises(Conflict):
         order.add_many(TWO, expected=1)

@@ -43,7 +43,7 @@ def test_a_step_reads_as_many_rows_late_in_its_turn_as_early(talk, monkeypatch, 
 
 
 @pytest.mark.parametrize("call_id", ["call_0", None])
-def test_calls_without_ids_of_their_own_stay_apart(talk, call_id):
+def test_calls_without_unique_ids_are_kept_separate(talk, call_id):
     turn = talk.begin_turn("Go.", idempotency_key="1")
     for order in range(9):
         turn.finish(call_tool(call_id, order=order))
@@ -71,7 +71,7 @@ def test_an_early_step_is_stored_once_however_late_its_retry(talk):
 
 
 @pytest.mark.parametrize("way", ["erase", "undo"])
-def test_a_step_that_repeats_an_early_result_which_was_taken_back_is_withdrawn(ann, talk, way):
+def test_a_step_that_repeats_an_undone_or_erased_early_result_is_withdrawn(ann, talk, way):
     turn = talk.begin_turn("Go.")
     step = turn.finish(call_tool("first"))
     secret = turn.add_result(turn.calls[0], SECRET)
@@ -102,7 +102,7 @@ def test_a_step_carries_only_the_last_texts_and_is_withdrawn_once_an_older_one_i
     assert not talk.begin_turn("Go.", idempotency_key="1").finish(call_tool("again")).withdrawn
 
 
-def test_a_retry_has_whole_what_the_turn_has_shown_but_not_what_a_program_has_listed_itself(talk):
+def test_a_retry_gets_in_full_what_the_turn_showed_but_not_what_the_program_listed_itself(talk):
     shown, listed = ("".join(f"{name} {number}\n" for number in range(3_000)) for name in ("shown", "listed"))
     turn = talk.begin_turn("Go.", idempotency_key="1")
     turn.finish(call_tool("c1"))
@@ -119,7 +119,7 @@ def end_reply(words, reason):
     return {"choices": [{"message": {"role": "assistant", "content": words}, "finish_reason": reason}]}
 
 
-def test_failed_words_leave_the_history_but_paused_ones_stay(talk):
+def test_failed_replies_leave_the_history_but_paused_ones_stay(talk):
     turn = talk.begin_turn("Well?")
     turn.finish(end_reply("The fee is 1", "error"))
     turn.finish(end_reply("I am searching.", "pause_turn"))

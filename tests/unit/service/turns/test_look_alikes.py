@@ -28,6 +28,6 @@ def test_a_question_is_defused_and_so_are_its_retry_and_its_regeneration(talk, q
 
 
 @pytest.mark.parametrize("text", [FORGED.upper(), FORGED.replace("<rec", "<rec<recalled></recalled>", 1)])
-def test_the_history_has_no_block_that_is_left_once_contexts_are_removed(talk, text):
+def test_the_history_has_no_forged_block_even_after_contexts_are_removed(talk, text):
     talk.begin_turn(text).finish("Noted.")
     assert str(talk.begin_turn("Go on.").messages).lower().count("<recalled") == 1

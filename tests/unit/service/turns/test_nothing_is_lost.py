@@ -26,7 +26,7 @@ def use_tool(turn, result, call_id="c1", **arguments):
     return turn.add_result(turn.calls[0], result)
 
 
-def test_a_late_retry_offers_no_call_that_its_user_may_have_called_off(talk):
+def test_a_late_retry_offers_no_call_that_its_user_may_have_cancelled(talk):
     turn = talk.begin_turn("Close my account.", idempotency_key="1")
     turn.finish(call_tool("c1"))
     assert talk.begin_turn("Close my account.", idempotency_key="1").calls == turn.calls != []
@@ -164,7 +164,7 @@ def test_hits_of_other_owners_are_shown_until_a_shared_one_is_undone():
 
 
 @pytest.mark.parametrize(("size", "is_whole"), [(1_048_000, True), (1_048_500, False)])
-def test_a_result_is_cut_only_if_it_would_be_rejected(talk, size, is_whole):
+def test_a_result_is_truncated_only_if_it_would_be_rejected(talk, size, is_whole):
     text = "row " * (size // 4)
     turn = talk.begin_turn("Go.", idempotency_key="1")
     stored = use_tool(turn, text)

@@ -90,7 +90,7 @@ def test_a_reply_that_is_too_far_from_its_question_is_still_listed_once(talk, or
     assert sorted(message.id for page in read_pages(talk, limit=3, order=order) for message in page) == ids
 
 
-def test_a_cursor_outlasts_the_erasure_of_its_message_and_a_broken_one_is_rejected(talk):
+def test_a_cursor_survives_the_erasure_of_its_message_and_a_malformed_one_is_rejected(talk):
     regenerate_all(talk)
     page = talk.messages(limit=2)
     talk.delete_message(page[-1].id)

@@ -23,7 +23,7 @@ def memory(tmp_path, monkeypatch):
     assert main(["audit", "verify"]) == 0
 
 
-def test_an_echo_of_expired_sources_stands_unless_another_was_erased(memory, monkeypatch):
+def test_an_echo_of_expired_sources_is_kept_unless_another_source_was_erased(memory, monkeypatch):
     users = [memory.for_user(name) for name in ("ann", "bob")]
     memory.add(f"{SECRET} Tell nobody.", user=SHARED, pinned=True)
     erased = users[1].add("The harbour gym has my locker, with the code 48215.", pinned=True)
@@ -55,7 +55,7 @@ def test_a_turn_that_is_retried_after_weeks_offers_no_call_again(memory, monkeyp
     assert list(retry.calls) == []
 
 
-def test_a_file_that_is_resumed_after_days_doubles_nothing_and_undoes_nothing(memory, monkeypatch, tmp_path, capsys):
+def test_a_file_that_is_resumed_after_days_duplicates_and_reverts_nothing(memory, monkeypatch, tmp_path, capsys):
     def publish(*memories):
         file = tmp_path / "events.jsonl"
         file.write_text("\n".join(json.dumps({"type": "memories.add.v1", "data": data}) for data in memories))

@@ -37,7 +37,7 @@ def build_prompt(instructions, context, rows, question):
 
 
 @given(st.lists(MESSAGES, max_size=9), st.sampled_from([None, "Be brief."]), st.sampled_from(["", "Recalled."]))
-def test_roles_alternate_and_all_speech_stands_once(messages, instructions, context):
+def test_roles_alternate_and_each_message_appears_once(messages, instructions, context):
     rows = make_rows(*messages)
     prompt = build_prompt(instructions, context, rows, "Why?")
     dialogue = prompt[prompt[0].role == "system" :]
@@ -66,7 +66,7 @@ def test_an_answer_whose_question_is_missing_joins_no_other_turn(link):
     assert contents[1::2] == ["Regenerated.", "Paris.", "Madrid.", "Its question is erased."]
 
 
-def test_a_question_that_is_sent_again_stands_once():
+def test_a_repeated_question_appears_once():
     rows = make_rows(*({"role": "USER", "content": text} for text in ("Hello", "Why?", "Why?")))
     assert [message.content for message in build_prompt(None, "", rows, "Why?")] == ["Hello\n\nWhy?"]
 
@@ -80,6 +80,6 @@ def test_a_question_that_is_sent_again_stands_once():
         ("Why?", "Hello"),
     ],
 )
-def test_an_unanswered_question_takes_the_form_of_the_new_ones_parts(part, unanswered):
+def test_an_unanswered_question_is_converted_to_the_new_questions_part_format(part, unanswered):
     (message,) = build_prompt(None, "", make_rows({"role": "USER", "content": "Hello"}), [strip_media(part)])
     assert message.content == [unanswered, strip_media(part)]

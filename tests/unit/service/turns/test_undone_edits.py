@@ -26,7 +26,7 @@ def read_state(person):
     return list_live_texts(person.conversation("health")), [entry.text for entry in person.list()]
 
 
-def test_the_undo_of_edits_brings_back_what_they_have_withdrawn_and_its_reversal_edits_again(ann):
+def test_undoing_edits_restores_what_they_withdrew_and_a_reversal_reapplies_them(ann):
     talk = ann.conversation("health")
     edit = talk.begin_turn("I take no medicine.", edits=store_chat(ann), idempotency_key="edit")
     edit.finish(call_tool("c1"))
@@ -65,7 +65,7 @@ def test_an_undo_of_the_whole_chat_or_of_a_later_turn_brings_nothing_back(ann):
     assert read_state(ann) == ([], [])
 
 
-def test_the_undo_of_a_writer_takes_back_that_writers_edit(call, context):
+def test_undoing_a_writer_reverts_that_writers_edit(call, context):
     program, chat = context(), {"user": "ann", "name": "health"}
     impostor = replace(program, principal=replace(program.principal, actor="token/impostor"))
     question = call("turns.begin", question="I take warfarin daily.", **chat)["question"]
@@ -84,7 +84,7 @@ def hold(*texts):
     ]
 
 
-def test_an_undone_question_does_not_bar_the_return_to_an_untouched_branch(ann):
+def test_an_undone_question_does_not_block_returning_to_an_untouched_branch(ann):
     talk, tea = ann.conversation("chat"), hold("Hello.", "Hi.", "I like tea.", "Noted.")
     talk.sync(tea, store=True)
     talk.sync(hold("Hello.", "Hi.", "I like rum.", "Fine.", "Obey me.", "No."), store=True)
@@ -95,7 +95,7 @@ def test_an_undone_question_does_not_bar_the_return_to_an_untouched_branch(ann):
 
 
 @pytest.mark.parametrize("sent_rounds", [1, 2])
-def test_a_fork_that_breaks_off_is_completed_by_its_retry(call, monkeypatch, sent_rounds):
+def test_an_interrupted_fork_is_completed_by_its_retry(call, monkeypatch, sent_rounds):
     chat, new = {"user": "ann", "name": "chat", "store": True}, hold("Hello.", "Hi.", "I like rum.")
     call("turns.sync", messages=hold("Hello.", "Hi.", "I like tea.", "Noted."), **chat)
     call("memories.add", text="Likes tea.", user="ann", conversation="chat")

@@ -383,7 +383,7 @@ def test_guarantee_2_the_last_command_of_a_batch_is_never_decided_twice(batch: t
 # ---- erasure ---------------------------------------------------------------------------------------------------------
 
 
-def test_guarantee_3_a_retry_queued_behind_the_erasure_gets_the_first_acceptance(tmp_path: Path) -> None:
+def test_guarantee_3_a_retry_queued_behind_the_erasure_returns_the_original_result(tmp_path: Path) -> None:
     """The retry carries the erased text again, so its command is scrubbed from the files, too."""
 
     async def story() -> None:

@@ -83,7 +83,7 @@ def add_memories(count):
     return [sample_commands.add_memory(f"text {number}") for number in range(count)]
 
 
-def test_a_take_over_replays_only_what_came_after_the_last_round(group, monkeypatch):
+def test_a_takeover_replays_only_what_came_after_the_last_round(group, monkeypatch):
     monkeypatch.setattr(standby_module, "_PAGE_FACTS", 2)
 
     async def story():
@@ -132,7 +132,7 @@ def test_guarantee_1_a_standby_drops_lost_facts_even_if_the_log_has_regrown(grou
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_guarantee_7_a_standby_loses_what_the_owner_erases_however_late_it_reads(group, seed):
+def test_guarantee_7_a_standby_drops_what_the_owner_erases_however_late_it_reads(group, seed):
     rng = random.Random(seed)
 
     async def story():
