@@ -1,4 +1,4 @@
-"""The search that judges erasures must not miss bytes that move while it reads."""
+"""The byte search that checks erasures must not miss bytes that move while it reads."""
 
 import pytest
 

@@ -7,7 +7,7 @@ import pytest
 
 pytestmark = pytest.mark.unit
 
-# A process of its own shows what the import changes.
+# A separate process shows what the import changes.
 PROGRAM = """
 import asyncio, warnings
 import aiokafka, faust

@@ -31,7 +31,7 @@ def no_umask() -> Iterator[None]:
 def test_two_concurrent_probes_both_find_a_free_lock_free(
     fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The second looks exactly while the first does."""
+    """The second probe runs in the middle of the first."""
     lock = FileLock(tmp_path / "lock")
     lock.path.touch()
     flock = fcntl.flock
@@ -48,7 +48,6 @@ def test_two_concurrent_probes_both_find_a_free_lock_free(
 
 
 def test_acquire_waits_for_a_probe_but_not_for_a_holder(fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A real holder refuses it at once."""
     lock = FileLock(tmp_path / "lock")
     pauses = []
     with lock.path.open("w") as looking:

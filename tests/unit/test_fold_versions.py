@@ -1,7 +1,7 @@
-"""What facts fold to changes only with its version.
+"""The result of folding facts must not change without a new version.
 
-Stored views and snapshots of the same version are continued as they are. After a silent change they would differ from
-their log, and an audit would call healthy data damaged.
+Stored views and snapshots with the current version are reused. After an unversioned change they would differ from their
+log, and an audit would report healthy data as damaged.
 """
 
 import json

@@ -1,6 +1,6 @@
-"""Parsers of our own under what nobody meant to write: samples that are right, changed by chance, seeded and quick.
+"""Quick, seeded fuzzing of our own parsers with mutated samples.
 
-Whatever comes, there is a value or the one error that the parser names; never another, and never a hang.
+Each input must give a value or the parser's declared error, and must not hang.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ PIECES += [b" and ", b" or ", b"(", b")", b" eq ", b"contains(", b"$gte", b"$in"
 
 
 def of_json(read: Callable[[Any], object]) -> Callable[[bytes, Path], object]:
-    """Return what reads a value after its JSON; what is no JSON has been refused before."""
+    """Return a reader that parses JSON first, and then calls `read`."""
     return lambda raw, _: read(canonical_json.loads(raw))
 
 
@@ -71,7 +71,7 @@ def check_grant(raw, _):
 
 
 def condition(asked: object) -> object:
-    """Read a condition, and ask it."""
+    """Parse a condition, and evaluate it."""
     return conditions.parse(asked).holds({"a": {"b": 3}, "c": "x"}) if isinstance(asked, dict) else None
 
 
@@ -98,7 +98,6 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exce
 @pytest.mark.parametrize("rounds", [600, 20_000])
 @pytest.mark.parametrize("name", PARSERS)
 def test_mutated_input_is_parsed_or_raises_only_the_declared_errors(name: str, rounds: int, tmp_path: Path) -> None:
-    """The sample itself is read; of the changed ones some are refused."""
     sample, read, refusals = PARSERS[name]
     read(sample, tmp_path)
     chance, refused = random.Random(f"{name} {rounds}"), 0

@@ -1,4 +1,4 @@
-"""The private names of other libraries that the source needs: each is still there, and its library is capped.
+"""The private names that we use from other libraries still exist, and those libraries' versions are capped.
 
 Any minor release may change them, and an override whose original is gone would fail in silence. After raising a cap,
 run `pytest tests/packaging/test_extras.py -k newest`.
@@ -106,7 +106,7 @@ def test_the_files_of_wordfreq_still_have_their_format():
 
 
 def test_python_still_has_the_private_names_that_we_use():
-    """Python has no upper bound. Without the hook, a helper process holds folders; without the rest, commands fail."""
+    """Python cannot be capped. Without the hook, a helper process holds folders. Without the others, commands fail."""
     parser = argparse.ArgumentParser()
     commands = parser.add_subparsers()
     owners = {

@@ -20,7 +20,7 @@ EXCUSED = {
     r"mnemolog\.producers\.transport:Transport\.send$": "a protocol, whose one argument is passed by position",
     r"mnemolog\.client\.ways:Way$": "it was a protocol, which cannot be called",
 }
-"""What is importable but was never exported, and has other parameters now."""
+"""Names that were importable but never exported, and whose parameters have changed."""
 
 
 def find_break(released, current):

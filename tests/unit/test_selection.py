@@ -1,4 +1,4 @@
-"""A green run means that the quick, medium and essential tests have run, and in a release's run all of them."""
+"""A green run has run the quick, medium and essential tests, and a green release run has run all tests."""
 
 import os
 import re
@@ -116,7 +116,7 @@ def test_the_jobs_of_the_workflow_together_run_each_test_once(tmp_path):
 
 
 def test_each_pattern_names_a_file_that_exists():
-    """Otherwise a renamed file would silently return into `make test`."""
+    """Otherwise a renamed file would silently rejoin `make test`."""
     files = [path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")]
     for pattern in runpy.run_path(str(ROOT / "tests" / "selection.py"))["MEDIUM"]:
         assert any(re.match(pattern.partition("::")[0], file) for file in files), pattern

@@ -1,10 +1,10 @@
-"""No text costs more than prose of its length: the work on a long run of anything grows with its length, not faster.
+"""Text processing takes linear time, even on a long run of any one pattern.
 
-No count of calls sees the work inside `re` and `unicodedata`, so these tests compare CPU times for two lengths.
-Patterns and functions are found in the source, and get texts that are drawn from their own loops and literals.
+Call counts cannot see the work inside `re` and `unicodedata`, so these tests compare CPU times for two lengths.
+Patterns and functions are discovered in the source, and get texts built from their own loops and literals.
 `--nightly NUMBER` tries six times as many texts, with that seed.
 
-A finding names the subject and its text. Mend the code, or if a limit makes it harmless, name that limit in `ACCEPTED`.
+A finding names the subject and its text. Fix the code, or if a limit makes it harmless, name that limit in `ACCEPTED`.
 """
 
 import gc
@@ -85,8 +85,8 @@ def test_subjects_are_found_without_being_listed():
 
 
 # ---- imports and calls -----------------------------------------------------------------------------------------------
-# These open files and use several threads, so the process's CPU time for a text is compared with that for an eighth. A
-# step fails only if it is above the bound in every attempt, which a busy machine does not bring about.
+# These open files and use several threads, so the process's CPU time is compared for a text and an eighth of it. A step
+# fails only if it exceeds the bound in every attempt, so a busy machine does not cause failures.
 
 GROWTH = 8
 MOST_RATIO = 3 * GROWTH

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.unit
 
 
 def test_the_crowding_count_filters_by_owner_without_the_tenant() -> None:
-    """The server multiplies the shares of both: a tenth of the index would make 900,000 memories 90,000."""
+    """The server multiplies both filters' shares, so a tenant with a tenth of the index turns 900,000 into 90,000."""
     client: Any = AsyncMock()
     client.count.return_value = SimpleNamespace(count=900_000)
     collection: Any = SimpleNamespace(name="m")

@@ -1,4 +1,4 @@
-"""A legal hold keeps the shared memories that its person's answers and calls were given, and no others."""
+"""A legal hold protects exactly the shared memories that were sources for its person's answers and calls."""
 
 import pytest
 

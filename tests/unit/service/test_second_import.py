@@ -1,4 +1,4 @@
-"""A newer export brings reversals and regenerations. An older one takes nothing back, and local decisions stay."""
+"""A newer export imports reversals and regenerations. An older one reverts nothing, and local decisions are kept."""
 
 import uuid
 

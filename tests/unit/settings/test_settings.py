@@ -1,4 +1,4 @@
-"""Settings: what weighs more, what is refused, and that every refusal names what is wrong."""
+"""Settings: their precedence, their validation, and errors that say what is wrong."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ def _bare(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_unset_options_keep_the_defaults() -> None:
-    """An option that was not given says nothing."""
     assert load({"port": None, "data": None}) == Settings()
 
 
@@ -42,7 +41,6 @@ def test_white_space_around_a_models_url_is_stripped(name: str, space: str, monk
 def test_options_override_variables_and_variables_override_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each of them may be absent."""
     file = tmp_path / "m.toml"
     file.write_text('port = 1\nhost = "file"\nlog_level = "error"\nnever = true\nwrite_wait = 2.5\n')
     monkeypatch.setenv("MNEMOLOG_PORT", "2")
@@ -80,7 +78,6 @@ def test_options_override_variables_and_variables_override_the_file(
 def test_a_wrong_variable_is_named_with_what_it_must_be(
     variable: str, value: str, needs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever reads the error knows what to change, and to what."""
     monkeypatch.setenv(variable, value)
     with pytest.raises(BadConfiguration) as error:
         load({})
@@ -101,7 +98,6 @@ def test_a_wrong_variable_is_named_with_what_it_must_be(
 def test_the_error_for_an_invalid_file_names_the_file_and_the_setting(
     text: str, complaint: str, tmp_path: Path
 ) -> None:
-    """Also where it is no TOML, or no text at all."""
     file = tmp_path / "m.toml"
     file.write_bytes(text.encode("latin-1"))
     with pytest.raises(BadConfiguration) as error:
@@ -111,7 +107,6 @@ def test_the_error_for_an_invalid_file_names_the_file_and_the_setting(
 
 
 def test_a_missing_config_file_is_an_error(tmp_path: Path) -> None:
-    """It was asked for by name."""
     with pytest.raises(BadConfiguration, match=r"nowhere\.toml cannot be read"):
         load({}, tmp_path / "nowhere.toml")
 
@@ -126,7 +121,7 @@ def test_a_missing_config_file_is_an_error(tmp_path: Path) -> None:
     ],
 )
 def test_a_toml_syntax_error_names_the_line_and_the_likely_cause(line: str, says: str, tmp_path: Path) -> None:
-    """With its place, and without what it says: it may be a secret."""
+    """The line's content is not quoted, because it may be a secret."""
     file = tmp_path / "m.toml"
     file.write_text(f"# ours\n{line}\n", "utf-8")
     with pytest.raises(BadConfiguration, match=f"line 2, .*{says}") as refused:
@@ -135,13 +130,11 @@ def test_a_toml_syntax_error_names_the_line_and_the_likely_cause(line: str, says
 
 
 def test_the_error_for_an_invalid_option_names_it_as_it_was_typed() -> None:
-    """With its dashes."""
     with pytest.raises(BadConfiguration, match="--port must be a whole number, not 'x'"):
         load({"port": "x"})
 
 
 def test_no_auth_is_refused_on_a_public_address_unless_explicitly_allowed() -> None:
-    """Unless that is said to be meant."""
     assert load({"no_auth": True}).no_auth
     with pytest.raises(BadConfiguration, match=r"MNEMOLOG_NO_AUTH would let anyone.*MNEMOLOG_NO_AUTH_ANYWHERE"):
         load({"no_auth": True, "host": "0.0.0.0"})  # noqa: S104 -- the point of the test
@@ -149,7 +142,6 @@ def test_no_auth_is_refused_on_a_public_address_unless_explicitly_allowed() -> N
 
 
 def test_every_setting_is_described_with_its_variable_value_and_meaning() -> None:
-    """As text for a person and as JSON for a program."""
     settings = Settings(port=4711)
     text = describe_settings(settings, as_json=False)
     values: dict[str, Any] = json.loads(describe_settings(settings, as_json=True))
@@ -161,7 +153,6 @@ def test_every_setting_is_described_with_its_variable_value_and_meaning() -> Non
 
 
 def test_a_secret_key_is_never_displayed() -> None:
-    """Not in what the settings are described as, and not where they are printed."""
     settings = Settings(qdrant_key="s3cret", token_key="5e" * 32)
     for shown in (
         describe_settings(settings, as_json=False),
@@ -173,7 +164,6 @@ def test_a_secret_key_is_never_displayed() -> None:
 
 
 def test_all_errors_are_reported_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody starts five times to find five mistakes."""
     monkeypatch.setenv("MNEMOLOG_PORT", "many")
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     with pytest.raises(BadConfiguration) as error:
@@ -199,13 +189,12 @@ def test_all_errors_are_reported_together(monkeypatch: pytest.MonkeyPatch) -> No
     ],
 )
 def test_settings_that_contradict_each_other_are_refused(options: dict[str, str], named: str) -> None:
-    """With the variables that it is about."""
     with pytest.raises(BadConfiguration, match=named):
         load(options)
 
 
 def test_a_secret_can_be_read_from_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As orchestrators mount them; the secret and its file together are a contradiction, and no secret is ever told."""
+    """Orchestrators mount secrets as files. Setting both the secret and its file is an error."""
     held = tmp_path / "secret"
     held.write_text("5e" * 32 + "\n")
     monkeypatch.setenv("MNEMOLOG_TOKEN_KEY_FILE", str(held))
@@ -224,7 +213,7 @@ def test_a_secret_can_be_read_from_a_file(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_a_password_in_a_url_is_masked() -> None:
-    """The rest of the URL is shown: it is what one looks for."""
+    """The rest of the URL stays visible, for troubleshooting."""
     settings = Settings(
         redis="rediss://mnemolog:s3cret@redis:6380/0", audit_also="https://a:s3cret@b/x, kafka://k:9092/t"
     )
@@ -237,7 +226,6 @@ def test_a_password_in_a_url_is_masked() -> None:
 def test_config_check_reports_errors_and_doubtful_settings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Without starting anything: 2 with a line for each mistake, 0 with notes."""
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
     assert main(["config", "check"]) == 2
     assert "MNEMOLOG_KAFKA must name" in capsys.readouterr().err
@@ -262,7 +250,7 @@ def test_config_check_says_that_a_folder_ignores_the_token_key(monkeypatch, caps
 
 
 def test_every_secret_setting_is_left_out_of_repr() -> None:
-    """Also not by a trace that shows the settings."""
+    """Otherwise a traceback could show it."""
     known = {f.name: f for f in fields(Settings)}
     assert known.keys() >= SECRETS
     assert not [name for name in SECRETS if known[name].repr]
@@ -305,7 +293,6 @@ def test_every_secret_setting_is_left_out_of_repr() -> None:
     ],
 )
 def test_invalid_connection_settings_are_rejected(options: dict[str, object], named: str) -> None:
-    """Before anything is connected: a setting that would not do what its name says is no setting to start with."""
     with pytest.raises(BadConfiguration) as error:
         load(options)
     assert named in str(error.value)
@@ -313,12 +300,11 @@ def test_invalid_connection_settings_are_rejected(options: dict[str, object], na
 
 @pytest.mark.parametrize("servers", ["kafka", "a:9092, b:9092,", "[::1]:9092,::1", "10.0.0.1:9092"])
 def test_kafka_servers_are_accepted_in_the_forms_that_kafkas_clients_use(servers: str) -> None:
-    """With a port or without, and by any kind of address."""
     assert load({"kafka": servers}).kafka == servers
 
 
 def test_a_certificate_with_a_mismatched_key_is_rejected(tmp_path: Path) -> None:
-    """What TLS would only say at the first connection is said at the start; what belongs together is taken."""
+    """TLS would report this only at the first connection."""
     authority = Authority(tmp_path)
     one, other = authority.client("one"), authority.client("other")
     given = {"redis": "rediss://x", "redis_ca": str(authority.ca), "redis_certificate": str(one.certificate)}
@@ -346,7 +332,6 @@ def test_a_certificate_with_a_mismatched_key_is_rejected(tmp_path: Path) -> None
     ],
 )
 def test_unsafe_issuer_settings_are_rejected(options: dict[str, object], named: str) -> None:
-    """Whose tokens would open what they should not."""
     with pytest.raises(BadConfiguration) as error:
         load(options)
     assert named in str(error.value)
@@ -356,7 +341,7 @@ def test_unsafe_issuer_settings_are_rejected(options: dict[str, object], named: 
     "text", ["port = 8095", "MNEMOLOG_PORT = 8095", "Port = '8095'\r\n", "[mnemolog]\nport = 8095", "\ufeffport = 8095"]
 )
 def test_a_config_file_may_use_variable_names_for_settings(text: str, tmp_path: Path) -> None:
-    """`config show` lists variables; whoever copies one, or saves the file on Windows, means the same setting."""
+    """Users copy names from `config show`, and may save the file on Windows."""
     file = tmp_path / "m.toml"
     file.write_bytes(text.encode())
     assert load({}, file).port == 8095
@@ -366,7 +351,7 @@ def test_a_config_file_may_use_variable_names_for_settings(text: str, tmp_path: 
 
 
 def test_a_tilde_is_expanded_in_every_path_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No shell replaces `~` in `--data=~/x`, in a variable with quotes, or in a file."""
+    """The shell does not expand `~` in `--data=~/x`, in a quoted variable, or in a file."""
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "key").write_bytes(b"\xef\xbb\xbf" + b"ab" * 32 + b"\r\n")
     monkeypatch.setenv("MNEMOLOG_TOKEN_KEY_FILE", "~/key")
@@ -377,7 +362,6 @@ def test_a_tilde_is_expanded_in_every_path_setting(tmp_path: Path, monkeypatch: 
 
 
 def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A server starts in a shell where a client's address and token are set; a mistyped setting is still refused."""
     monkeypatch.setenv("MNEMOLOG_URL", "http://127.0.0.1:8080")
     monkeypatch.setenv("MNEMOLOG_TOKEN", "t")
     assert load({}) == Settings()
@@ -397,7 +381,7 @@ def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pyte
     ],
 )
 def test_no_error_quotes_a_secret(variable: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither a password in a URL nor a secret that stands where its file should; the variable is named."""
+    """This covers a password in a URL, and a secret given in place of its file name."""
     monkeypatch.setenv(variable, value)
     with pytest.raises(BadConfiguration, match=variable) as error:
         load({})
@@ -405,14 +389,13 @@ def test_no_error_quotes_a_secret(variable: str, value: str, monkeypatch: pytest
 
 
 def test_the_default_rate_limit_allows_a_burst_of_a_thousand_requests() -> None:
-    """It is there without being asked for, and lets a thousand requests at once pass."""
     limits = Limits(Settings().tenant_rate, Settings().tenant_burst)
     assert not any(limits.throttle_request("acme", 0) for _ in range(1_000))
     assert any(limits.throttle_request("acme", 0) for _ in range(10_000))
 
 
 def test_the_error_for_a_certificate_with_a_byte_order_mark_says_so(tmp_path: Path) -> None:
-    """OpenSSL says that there is no certificate in it, and whoever looks sees one."""
+    """OpenSSL only says that it found no certificate, although the user can see one."""
     file = tmp_path / "ca.pem"
     file.write_text("-----BEGIN CERTIFICATE-----", "utf-8-sig")
     with pytest.raises(BadConfiguration, match=r"ca\.pem is not a PEM file: it begins with a byte-order mark"):

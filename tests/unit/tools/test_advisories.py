@@ -1,4 +1,4 @@
-"""Known vulnerabilities of pinned packages are told; without a network the check says that it did nothing."""
+"""Known vulnerabilities in pinned packages are reported. Without a network, the check says that it was skipped."""
 
 from __future__ import annotations
 
@@ -31,14 +31,12 @@ def service() -> Iterator[str]:
 
 
 def test_pins_are_read_without_their_markers_and_comments() -> None:
-    """Markers and comments are not part of a version."""
     assert pins(PINNED) == [("new", "2.1.post1"), ("old-one", "1.0")]
 
 
 def test_a_known_vulnerability_fails_the_check(
     service: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It is named with its package and a link; once the package is replaced, all is well."""
     (tmp_path / "constraints.txt").write_text(PINNED)
     assert main(tmp_path, service) == 1
     assert "old-one 1.0: https://osv.dev/vulnerability/GHSA-1\n1 of 2 " in capsys.readouterr().out
@@ -50,7 +48,7 @@ def test_a_known_vulnerability_fails_the_check(
 def test_a_captive_portals_page_counts_as_not_checked(
     page: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Networks on trains answer every request with their own page."""
+    """Captive portals answer every request with their own page."""
     (tmp_path / "constraints.txt").write_text(PINNED)
     with served(lambda request: request.reply(page)) as url:
         assert main(tmp_path, url) == 0
@@ -60,7 +58,6 @@ def test_a_captive_portals_page_counts_as_not_checked(
 def test_without_a_network_the_check_passes_and_says_that_nothing_was_checked(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """And does not fail."""
     (tmp_path / "constraints.txt").write_text(PINNED)
     assert main(tmp_path, f"http://127.0.0.1:{free_port()}") == 0
     assert "Advisories are not checked" in capsys.readouterr().err

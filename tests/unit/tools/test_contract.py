@@ -1,4 +1,4 @@
-"""The contract for other languages says what the code does: schemas, the AsyncAPI document, routing vectors."""
+"""The contract for other languages matches the code: schemas, the AsyncAPI document and routing vectors."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def refs(value: Any) -> Iterator[str]:
 
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda path: path.stem)
 def test_each_golden_record_matches_its_schema(path: Path) -> None:
-    """The value by the schema of its type, the headers by the AsyncAPI message; a value with more or less is not."""
+    """Headers are checked against the AsyncAPI message. A value with an extra or missing field is invalid."""
     record = json.loads(path.read_text("utf-8"))
     schema = document(f"schemas/{path.parent.name}/{path.stem}.json")
     Draft202012Validator.check_schema(schema)
@@ -65,17 +65,17 @@ def test_each_golden_record_matches_its_schema(path: Path) -> None:
 
 
 def prefixed(*parts: bytes) -> bytes:
-    """Return parts, each preceded by its length, as docs/reference/formats.md says it."""
+    """Return the parts with length prefixes, as specified in docs/reference/formats.md."""
     return b"".join(len(part).to_bytes(4, "big") + part for part in parts)
 
 
 def checked(public: str, message: bytes, signature: str) -> None:
-    """Check a signature with a library, and none of our code."""
+    """Verify a signature without using our code."""
     Ed25519PublicKey.from_public_bytes(bytes.fromhex(public)).verify(bytes.fromhex(signature), message)
 
 
 def test_the_signature_vectors_match_the_documentation() -> None:
-    """Messages put together by hand from the texts in the file; each signature holds, by the key that it names."""
+    """The messages are assembled by hand from the file, and each signature is verified with its key."""
     found = document("signature-vectors.json")
     for one in found["keys"].values():
         seed = bytes.fromhex(one["seed"])
@@ -101,7 +101,7 @@ def test_the_signature_vectors_match_the_documentation() -> None:
 
 
 def test_the_signed_commands_of_the_vectors_are_accepted() -> None:
-    """Under rules that name their authority and want all tenants to sign; their headers are as AsyncAPI says."""
+    """The rules trust their authority and require all tenants to sign."""
     found = document("signature-vectors.json")
     rules = Rules(signers=("*",), authorities=(found["keys"]["authority"]["public"],))
     for command in found["commands"]:
@@ -116,13 +116,11 @@ def test_the_signed_commands_of_the_vectors_are_accepted() -> None:
 
 
 def test_the_schema_folders_contain_exactly_the_declared_types() -> None:
-    """In the folders of schemas lies what the catalogue declares, and nothing else."""
     for folder, declared in (("commands", COMMANDS), ("facts", FACTS)):
         assert {path.stem for path in (ROOT / "docs/schemas" / folder).iterdir()} == set(declared)
 
 
 def test_every_reference_of_the_asyncapi_document_resolves() -> None:
-    """Every reference names something; every type is a message of its channel; operations name channels."""
     found = document("asyncapi.json")
     assert found["asyncapi"] == "3.0.0"
     for ref in refs(found):
@@ -148,14 +146,13 @@ def test_every_reference_of_the_asyncapi_document_resolves() -> None:
     ids=str,
 )
 def test_each_outcome_matches_its_schema(result: Accepted | Rejected) -> None:
-    """Accepted, repeated, and rejected for each reason."""
     schema = document("asyncapi.json")["components"]["schemas"]["Outcome"]
     value = json.loads(encode_outcome(Outcome("id", result, Position(0, 1), Position(0, 0))).value)
     Draft202012Validator(schema).validate(value)
 
 
 def test_the_routing_vectors_match_the_documentation() -> None:
-    """Computed anew, with the rule in docs/reference/formats.md and none of our code."""
+    """They are recomputed by the rule in docs/reference/formats.md, without our code."""
     found = document("routing-vectors.json")
     assert found["hashed"]
     for vector in found["hashed"]:

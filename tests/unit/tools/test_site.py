@@ -1,4 +1,4 @@
-"""The documentation site: gathered from the repository, every link leads somewhere, and mkdocs takes it strictly."""
+"""The documentation site is gathered from the repository, has no broken links, and builds in strict mode."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_the_site_builds_strictly(pages: Path) -> None:
-    """No page is missing in the navigation, no link or anchor leads nowhere: mkdocs would refuse."""
+    """In strict mode, mkdocs rejects broken links and anchors, and pages missing from the navigation."""
     config = (ROOT / "mkdocs.yml").read_text("utf-8")
     named = config.replace("build/pages", str(pages)).replace("build/site", str(pages.parent / "site"))
     (pages.parent / "mkdocs.yml").write_text(named, "utf-8")
@@ -44,14 +44,12 @@ def test_the_site_builds_strictly(pages: Path) -> None:
 
 
 def test_metrics_routes_and_schemas_have_generated_pages(pages: Path) -> None:
-    """Figures, routes and schemas are listed from the code."""
     assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "metrics.md").read_text("utf-8")
     assert "| `POST /v1/memories` |" in (pages / "reference/routes.md").read_text("utf-8")
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
 
 def test_a_broken_link_is_refused(tmp_path: Path) -> None:
-    """With the page and the target; a link to a file of the repository leads to its text."""
     (tmp_path / "docs").mkdir()
     for name in (
         "CHANGELOG",

@@ -1,4 +1,4 @@
-"""No answer of a model retires a memory by itself: a model that guesses loses nobody's data."""
+"""A single model answer never retires a memory, so a model that guesses causes no data loss."""
 
 import asyncio
 import json
@@ -46,14 +46,14 @@ def memory(tmp_path_factory, model):
 @pytest.fixture
 def learn(memory, model, monkeypatch):
     """Learn each fact from a chat of its own. `pick` gets the options of each comparing question, and its pair."""
-    monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test has another model under one name
+    monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test uses a different model with the same name
 
     def learn_facts(facts, pick, after_first=lambda _: None):
         fields = {}
 
         def answer(request):
             nonlocal fields
-            if schema := request.body.get("response_format", {}).get("json_schema"):  # a retry may come without
+            if schema := request.body.get("response_format", {}).get("json_schema"):  # a retry may have no schema
                 fields = schema["schema"]["properties"]
             if "memories" in fields:
                 body = {"memories": [json.loads(model.questions[-1])["text"]]}
@@ -135,7 +135,7 @@ def test_a_confirmed_change_needs_no_shared_word(learn):
 
 
 def test_a_model_that_mistakes_similar_notes_for_changes_retires_only_close_ones(learn):
-    """Like a small model, it tells only unrelated notes apart."""
+    """Like a small model, it can only recognize unrelated notes."""
     illnesses = ("The user has asthma.", "The user has diabetes.")
     degrees = ("The user has a degree in physics.", "The user has a degree in music.")
     drug = ("The user takes metformin daily.", "The user stopped taking metformin.")

@@ -1,4 +1,4 @@
-"""One user neither spends the learning tokens of active others, nor makes them wait for a backlog."""
+"""One user can neither use up other active users' learning tokens, nor make them wait for a backlog."""
 
 import asyncio
 import uuid

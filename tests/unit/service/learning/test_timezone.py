@@ -72,7 +72,7 @@ def test_the_command_line_accepts_a_zone_and_refuses_an_unknown_one(tmp_path, mo
 
 
 def test_background_learning_uses_the_setting(tmp_path, model):
-    # At any hour, one of these zones has another day than UTC.
+    # At any hour, one of these zones has a different date from UTC.
     zone = "Pacific/Kiritimati" if datetime.now(UTC).hour >= 11 else "Etc/GMT+12"
     with open_memory(tmp_path, model, learn_after=1, learn_timezone=zone) as memory:
         message = memory.conversation("chat", user="ann").add("user", TEXT)

@@ -1,4 +1,4 @@
-"""A model that passes the hard control questions is believed, and any other is guarded. Neither reads long answers."""
+"""A model that passes the hard control questions is trusted, and others are checked. Neither reads long answers."""
 
 import json
 import uuid
@@ -34,7 +34,7 @@ def person(memory):
 
 @pytest.fixture
 def learn(person, served, monkeypatch):
-    monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test has another model under one name
+    monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test uses a different model with the same name
 
     def learn_chat(texts, notes, *, is_trusted=True):
         served.reset().says = CarefulModel(notes, changes=[] if is_trusted else [controls._HARD_PAIRS[0]])

@@ -1,4 +1,4 @@
-"""A change retires all that it outdates and is stored once. A repeat that says less is merged."""
+"""A change retires every memory that it outdates and is stored once. A repeat that says less is merged."""
 
 import random
 import uuid

@@ -1,4 +1,4 @@
-"""A block never shows a reply to another question than the one that it answered."""
+"""A context block never shows a reply under a question that it did not answer."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""An auditor reads what any answer of the tenant was given, and nothing else of it."""
+"""An auditor can read the sources of any answer in the tenant, but not the answer itself."""
 
 import pytest
 

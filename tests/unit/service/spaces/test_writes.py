@@ -1,4 +1,4 @@
-"""A write to a space, session or event returns what it wrote, whatever is written before it answers."""
+"""A write to a space, session or event returns what it wrote, even if another write comes before its response."""
 
 import asyncio
 import uuid

@@ -1,4 +1,4 @@
-"""A prompt has all that stands before its question, also what another writer stores while its context is gathered."""
+"""A prompt includes all messages before its question, even those stored while its context is being gathered."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A step of a long turn reads no more than one of a short turn, and is checked and retried like it."""
+"""A step in a long turn reads no more rows than in a short one, and is checked and retried the same way."""
 
 import pytest
 

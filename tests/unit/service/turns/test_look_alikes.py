@@ -1,4 +1,4 @@
-"""No text of a user reaches a model in the form of mnemolog's own blocks, and what is stored stays as written."""
+"""User text that imitates mnemolog's blocks is escaped for the model, and stored unchanged."""
 
 import pytest
 

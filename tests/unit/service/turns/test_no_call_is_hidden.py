@@ -1,4 +1,4 @@
-"""A stored call is never absent from the next prompt without a mark, unless it is erased or its turn has left.
+"""A stored call is always shown or counted in the next prompt, unless it is erased or its turn has left the prompt.
 
 Random turns have hard results, unfinished replies, kills, stops, edits, regenerations, undos and erasures. The
 reference is a plain list of the turns with their calls. Each call has a tool of its own, whose name shows where it is.
@@ -134,7 +134,7 @@ class Agent:
         prompt = "\n".join(message["content"] for message in turn.messages).replace(turn.context.text, "")
         withdrawn_ids = {message.id for message in self.talk.messages(limit=1_000) if message.withdrawn}
 
-        # Newest first: a withdrawn turn is where the next standing one is, and a resumed turn has all later ones.
+        # Newest first: a withdrawn turn counts at the next remaining one, and a resumed turn includes all later ones.
         due, is_shown, is_in_tail, is_newest = [], True, resumed is not None, True
         for listed in reversed(self.listed):
             if listed.turn.question.id not in withdrawn_ids:

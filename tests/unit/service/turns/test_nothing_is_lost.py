@@ -1,4 +1,4 @@
-"""What a tool has returned is stored whole, is reached by undos and erasures, and leaves a record when it goes."""
+"""A tool's result is stored in full, is covered by undos and erasures, and leaves a record when it is removed."""
 
 import asyncio
 import itertools

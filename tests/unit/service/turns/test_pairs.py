@@ -1,4 +1,4 @@
-"""An answer stands with its own question, in a context and on the pages of a list, whatever was stored between them."""
+"""An answer appears with its own question in contexts and list pages, whatever was stored between them."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Turns and files that are taken up again after days or weeks."""
+"""Turns and files that are resumed after days or weeks."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Whatever a transcript holds, its prompt has one system message at most, then alternates from the person's side."""
+"""Every prompt has at most one system message, followed by alternating roles that start with the user."""
 
 import pytest
 from hypothesis import given

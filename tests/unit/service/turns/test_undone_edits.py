@@ -1,4 +1,4 @@
-"""An edit is one act for an undo, for a restore and for a retry after a crash: none of them takes only its half."""
+"""An undo, a restore, or a retry after a crash treats an edit as one unit, and never applies only half of it."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""A header's name that is not UTF-8 costs no other record of its batch, and an empty control batch stops no reader."""
+"""A header name that is not UTF-8 loses no other record in its batch, and an empty control batch stops no reader."""
 
 import pytest
 from aiokafka import TopicPartition

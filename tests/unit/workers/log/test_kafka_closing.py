@@ -19,7 +19,6 @@ class Client:
     closed = 0
 
     async def close(self) -> None:
-        """Count it."""
         await asyncio.sleep(0)
         self.closed += 1
 

@@ -28,7 +28,7 @@ def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: 
                 await client.start()
             await (client.close if kind == "admin" else client.stop)()
 
-    with socket.create_server(("127.0.0.1", 0)) as listening:  # the system accepts, and nobody answers
+    with socket.create_server(("127.0.0.1", 0)) as listening:  # the connection is accepted, but never answered
         asyncio.run(story(listening.getsockname()[1]))
 
 

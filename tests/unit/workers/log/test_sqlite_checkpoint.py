@@ -24,7 +24,7 @@ WRITES = 400
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Return where the database is."""
+    """Return the database's path."""
     return tmp_path / "mnemolog.db"
 
 
@@ -37,9 +37,9 @@ def database(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def is_checkpointed(path: Path, text: str) -> bool:
-    """Tell whether the file itself, without its write-ahead log, holds a text.
+    """Return whether the file itself, without its write-ahead log, contains a text.
 
-    Another process reads it: to open and close it in this one would drop the locks that SQLite has on it.
+    Another process reads it, because closing it in this one would drop SQLite's locks.
     """
     return subprocess.run(["grep", "-q", text, str(path)], check=False).returncode == 0  # noqa: S607 -- ours
 
@@ -193,12 +193,11 @@ def test_the_sync_uses_sqlites_own_file_descriptor(path: Path, database: sqlite3
 def test_a_failed_checkpoint_is_logged_and_the_thread_continues(
     path: Path, database: sqlite3.Connection, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The next commits wake it again."""
     failing = [True]
 
     def interrupted() -> sqlite3.Connection:
         opened = connect(path, durable=False)
-        opened.set_progress_handler(lambda: failing[0], 1)  # SQLite ends any statement with an error where it says so
+        opened.set_progress_handler(lambda: failing[0], 1)  # a true result makes SQLite abort the statement
         return opened
 
     caplog.set_level(logging.WARNING)

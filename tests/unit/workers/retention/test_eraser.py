@@ -31,12 +31,12 @@ class Budget(TypedDict, total=False):
 
 
 def zeros(count: int) -> bytes:
-    """Return no entropy at all."""
+    """Return zeros instead of random bytes."""
     return bytes(count)
 
 
 def hide(story: Story, changes: int = 2) -> str:
-    """Add a memory, change it, and delete it: hidden, as it is too large to be erased at once; return its id."""
+    """Add, change and delete a memory that is too large to be erased at once. Return its id."""
     memory = story.when(add_memory()).id("memory")
     for n in range(changes):
         story.when(update_memory(memory, content=f"text {n}"))

@@ -152,7 +152,7 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
         assert transaction is not None
         assert [fact.key for fact in transaction.facts] == [fact.key for fact in lost.facts]
         restarted.sequencing.save()
-        restarted.numbers = itertools.count(9)  # beyond the command ids that are already used
+        restarted.numbers = itertools.count(9)  # beyond the command ids already in use
         await restarted.decide(sample_commands.delete_memory(memory_of(transaction)))
         partition.log.compact(0)
         assert (
@@ -239,7 +239,7 @@ def test_guarantee_2_a_restart_recovers_the_position_after_rejected_commands() -
             assert restarted.sequencing.state.position == position
             assert restarted.sequencing.state.last_command == partition.sequencing.state.last_command
             partition.log.compact(0, nulls=True)
-        partition.log.expire(0, position.offset - 1)  # all that is decided may go: nothing is decided twice
+        partition.log.expire(0, position.offset - 1)  # decided commands may expire without being decided again
         await Partition(partition.log.again()).sequencing.start()
 
     asyncio.run(story())

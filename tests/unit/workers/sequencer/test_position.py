@@ -22,7 +22,7 @@ def records(*offsets: int) -> list[CommandRecord]:
 
 
 def offsets(taken: Iterable[CommandRecord] | None) -> list[int] | None:
-    """Return where the records lie; None if the log is to be read again."""
+    """Return the records' offsets, or None if the log must be read again."""
     return None if taken is None else [record.offset for record in taken]
 
 

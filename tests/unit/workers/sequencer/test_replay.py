@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 
 
 def run_replay(pipeline: Pipeline, state: State | None = None) -> tuple[State, int]:
-    """Replay into a state, a fresh one if none is given; return it and how many records that read."""
+    """Replay into a state, a fresh one by default. Return it and the number of records read."""
     state = state or pipeline.fresh_state()
     return state, asyncio.run(replay(pipeline.log, 0, state))
 

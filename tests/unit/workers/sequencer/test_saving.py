@@ -1,4 +1,4 @@
-"""When a snapshot in a file of its own is saved: rarely, but soon after an erasure, and before memory fills up."""
+"""A snapshot in its own file is saved rarely, but soon after an erasure, and before memory fills up."""
 
 from __future__ import annotations
 
