@@ -1,4 +1,4 @@
-"""`read` and `bring`, for released programs. New ones use `mnemolog.client.importer`."""
+"""`read` and `bring`, kept for compatibility. New code uses `mnemolog.client.importer`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def read(file: Path) -> ChatExport:
 def bring(
     memory: Memory | None, export: ChatExport, *, user: str | None, agent: str | None = None, write: bool = True
 ) -> ImportReport:
-    """Import an export as `import_items` does. Raises Invalid afterwards if something was left out."""
+    """Import an export like `import_items`. Raises Invalid afterwards if anything was skipped."""
     chats = [
         replace(export.chats.get(name) or Chat(name, [], "excerpt"), messages=messages)
         for name, messages in export.talks.items()

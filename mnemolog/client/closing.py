@@ -1,8 +1,8 @@
 """Close a client without losing a write.
 
 1. Running tools store their results, and queued events are sent. Only then is the transport closed.
-2. A cancellation ends the caller's waiting, but not the closing.
-3. The events that could not be sent are raised as NotPublished, or logged if no caller waits any more.
+2. A cancellation stops the caller from waiting, but closing continues.
+3. Unsent events are raised as NotPublished, or logged if no caller is waiting.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from mnemolog.client.turns import ToolTasks
 
 _log = logging.getLogger("mnemolog")
 _tasks: set[asyncio.Task[None]] = set()
-"""The closings in progress. An event loop holds only weak references to its tasks."""
+"""The close tasks in progress. An event loop holds only weak references to its tasks."""
 
 
 def close(transport: Transport, outbox: LazyOutbox) -> None:
-    """Close a client. After Ctrl-C the transport stays open, so that the outbox can send the rest, also at exit."""
+    """Close a client. After Ctrl-C the transport stays open, so that the outbox can finish sending, even at exit."""
     _release(transport, outbox)
     outbox.report_lost()
 
 
 async def aclose(transport: Transport, outbox: LazyOutbox, tools: ToolTasks) -> None:
-    """Close a client after its tools, without blocking the event loop."""
+    """Close a client once its tools finish, without blocking the event loop."""
     task = asyncio.create_task(_release_after(tools.list_awaitable(), transport, outbox))
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
@@ -53,7 +53,7 @@ async def _release_after(tools: Collection[asyncio.Task[Any]], transport: Transp
             await asyncio.wait(tools)
         await outbox.aclose()
         await transport.aclose()
-    except asyncio.CancelledError:  # A loop that ends cancels all its tasks, but it waits for its threads.
+    except asyncio.CancelledError:  # A closing loop cancels its tasks, but waits for its threads.
         await asyncio.to_thread(_release, transport, outbox)
         raise
 

@@ -1,4 +1,4 @@
-"""An export loaded into memory whole, for programs written against earlier releases.
+"""A whole export in memory, for programs written against earlier releases.
 
 `mnemolog.client.importer` streams instead.
 """
@@ -22,7 +22,7 @@ Known = ExportedMemory
 
 @dataclass(slots=True)
 class ChatExport:
-    """Messages by conversation, memories, and the number of skipped things. `chats` describes the conversations."""
+    """Messages by conversation, memories, and a count of skipped items. `chats` describes the conversations."""
 
     talks: dict[str, list[ExportedMessage]] = field(default_factory=dict)
     memories: list[ExportedMemory] = field(default_factory=list)

@@ -11,7 +11,7 @@ from mnemolog.domain.text.plurals import format_count
 from mnemolog.domain.values.errors import Unavailable
 
 OnIndexed = Callable[[int, int], None]
-"""Called with the number of texts that are indexed, and the number of all."""
+"""Called with the number of indexed texts and the total."""
 
 PAUSE_SECONDS = 0.2
 

@@ -1,4 +1,4 @@
-"""The requests of both clients that import a person's export, part by part."""
+"""Requests that import a person's export in parts, shared by both clients."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Imported:
 def list_requests(
     export: Mapping[str, Any], total: Imported, user: Name | None, agent: Name | None, *, dry_run: bool
 ) -> Iterator[ClientRequest[None]]:
-    """Yield the requests, each after the one before has been answered. Their results add up in `total`.
+    """Yield the requests, to be sent one at a time. Their results accumulate in `total`.
 
     Raises Invalid before the first request if the export is damaged.
     """

@@ -1,4 +1,4 @@
-"""The transports as they were released, for programs that import them. `Memory` uses `mnemolog.client.transport`."""
+"""The released transports, for programs that import them. `Memory` uses `mnemolog.client.transport`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A turn of a chat, for both clients: its data, its requests, and the loop that runs it."""
+"""A chat turn's data, requests and run loop, shared by both clients."""
 
 from mnemolog.client.turns.bound import AsyncTurn, Turn
 from mnemolog.client.turns.history import MAX_SYNC_MESSAGES, HeldState, append, order_messages, sync

@@ -1,4 +1,4 @@
-"""A program's functions may be `async def` in an `AsyncTurn`, and must not be in a `Turn`."""
+"""Handle a program's `async def` functions, which `AsyncTurn` allows and `Turn` does not."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ def check_synchronous(*functions: object) -> None:
 
 
 async def resolve(value: Any) -> Any:
-    """Return a function's result, after awaiting it if it is awaitable."""
+    """Return a function's result, awaiting it if necessary."""
     return await value if inspect.isawaitable(value) else value
 
 
 def reject_awaitable(value: Any) -> Any:
-    """Return a function's result. Raises Invalid for a coroutine, as a lambda around an `async def` returns it."""
+    """Return a function's result. Raises Invalid for a coroutine, such as from a lambda around an `async def`."""
     if inspect.iscoroutine(value):
         value.close()
         raise Invalid(_NEEDS_ASYNC)

@@ -1,7 +1,7 @@
-"""Run the tool calls of one reply, and store the outcome of each: a result, or a note that it waits or is skipped.
+"""Run a reply's tool calls, and store each outcome: a result, or a note that the call is waiting or skipped.
 
-A *listed* tool is one that the program has passed in a list, and not in a dict. Only these run in a thread, and outlast
-a cancellation. A *look-up* is a call of mnemolog's own search tool.
+A *listed* tool was passed in a list rather than a dict. Only these run in a thread and survive a cancellation. A
+*look-up* is a call to mnemolog's own search tool.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def run_calls(run: Run) -> None:
 
 
 def skip_calls(run: Run, *, is_stopped: bool = False) -> None:
-    """Record that the calls which this attempt has not come to have not run."""
+    """Record that the calls this attempt did not reach were not run."""
     for write in run.plan_skips(is_stopped=is_stopped):
         write()
 
@@ -55,7 +55,7 @@ def _run_call(run: Run, call: ToolCall) -> Any:
 
 
 async def run_calls_async(run: Run, tasks: ToolTasks) -> None:
-    """Like `run_calls`. A listed tool that has begun outlasts a cancellation."""
+    """Like `run_calls`. A listed tool that has started survives a cancellation."""
     for call in run.turn.calls:
         if await resolve(run.should_stop()):
             return
@@ -73,7 +73,7 @@ async def skip_calls_async(run: Run, *, is_stopped: bool = False) -> None:
 
 
 async def _run_shielded(run: Run, call: ToolCall, tasks: ToolTasks) -> Any:
-    """Run a call in a task of its own. If the run is cancelled meanwhile, that task also skips the later calls."""
+    """Run a call in its own task. If the run is cancelled meanwhile, that task also skips the later calls."""
     cancelled = asyncio.Event()
 
     async def finish_call() -> Any:
@@ -108,12 +108,12 @@ async def _run_call_async(run: Run, call: ToolCall) -> Any:
 
 
 async def _call_in_thread(tool: Callable[[], Any]) -> Any:
-    """Call a tool in a thread of its own. In the loop's small pool, a few slow tools would stall everybody."""
+    """Call a tool in its own thread, because a few slow tools would exhaust the loop's small pool."""
 
     def call() -> Any:
         try:
             result = tool()
-        except StopIteration as error:  # A future cannot carry it, and would never end.
+        except StopIteration as error:  # A future cannot carry it, and would never complete.
             raise RuntimeError from error
         # A cursor may block, or belong to this thread.
         return _read_ahead(result) if isinstance(result, Iterator) else result
@@ -125,12 +125,12 @@ async def _call_in_thread(tool: Callable[[], Any]) -> Any:
 
 
 def _drain(result: Any) -> Any:
-    """Run a generator's body now, so that what it raises counts as its tool's."""
+    """Run a generator's body now, so that its exceptions count as the tool's."""
     return _read_ahead(result) if inspect.isgenerator(result) else result
 
 
 def _read_ahead(values: Iterator[Any]) -> Iterator[Any]:
-    """Read one value more than is stored, so that `add_result` can tell that others were left out."""
+    """Read one value more than is stored, so that `add_result` can detect truncation."""
     return iter([*islice(values, MOST_ELEMENTS + 1)])
 
 

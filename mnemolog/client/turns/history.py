@@ -1,4 +1,4 @@
-"""The requests of programs that keep a history of their own, and the order of a stored one."""
+"""Requests for programs that keep their own history, and the ordering of a stored history."""
 
 from __future__ import annotations
 
