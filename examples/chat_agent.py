@@ -1,11 +1,11 @@
-"""A chat agent that remembers: it publishes its turns, keeps what it is told, and finds it again by meaning.
+"""A chat agent with memory: it publishes its turns, stores what it is told, and searches by meaning.
 
     mnemolog serve --no-auth --data ./memory            # in another terminal
     python examples/chat_agent.py --server http://127.0.0.1:8080 < examples/chat.txt
 
-The agent writes through a `Publisher`, so `--publish kafka-host:9092 --tenant local --actor agent/chat` changes nothing
-else. It reads over HTTP, with the position of its last write, so that a memory just kept is found at once. What it says
-is not clever on purpose: what matters here is what it remembers.
+The agent writes through a `Publisher`, so adding `--publish kafka-host:9092 --tenant local --actor agent/chat` is
+enough to use Kafka. It reads over HTTP with the position of its last write, so new memories are found immediately. Its
+replies are deliberately simple.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ class Chat:
     """One conversation with one person."""
 
     def __init__(self, publisher: Publisher, server: str, bearer: str, person: str, group: str) -> None:
-        """Take where turns are published and where memory is read."""
+        """Write through `publisher`, and read from `server`."""
         self._publisher, self._server, self._bearer = publisher, server, bearer
         self._person, self._group = person, group
         self._position = ""
 
     def turn(self, said: str) -> str:
-        """Answer one turn: publish what was said, search memory, keep what is new, publish the answer."""
+        """Answer one turn: publish the message, search or store a memory, and publish the answer."""
         self._say("user", said)
         if said.endswith("?"):
             found = self._search(said)
@@ -52,23 +52,23 @@ class Chat:
         self._publisher.publish(TurnEvent(agent=AGENT, user=self._person, conversation=self._group, messages=messages))
 
     def _search(self, query: str) -> str:
-        """Return the memory that answers best, empty if none does."""
+        """Return the best matching memory, or "" if there is none."""
         body = {"agentID": AGENT, "invokerID": self._person, "query": query, "threshold": 0.3, "top": 1}
         headers = {"Content-Type": "application/json"}
         if self._bearer:
             headers["Authorization"] = f"Bearer {self._bearer}"
         if self._position:
             headers["Mnemolog-Position"] = self._position
-        request = urllib.request.Request(  # noqa: S310 -- the server that the user named
+        request = urllib.request.Request(  # noqa: S310 -- the user's own server
             f"{self._server}/v1/memories/search", json.dumps(body).encode(), headers
         )
-        with urllib.request.urlopen(request) as answer:  # noqa: S310 -- the same
+        with urllib.request.urlopen(request) as answer:  # noqa: S310 -- as above
             hits = json.load(answer)["value"]
         return hits[0]["content"] if hits else ""
 
 
 def wait_for_search(server: str) -> None:
-    """Wait, a minute at the most, for the embedding model, which a server loads after its start."""
+    """Wait up to a minute for the server to load its embedding model."""
     for _ in range(60):
         with suppress(urllib.error.HTTPError), urllib.request.urlopen(f"{server}/health/ready"):  # noqa: S310 -- as above
             return
@@ -76,7 +76,7 @@ def wait_for_search(server: str) -> None:
 
 
 def main(arguments: list[str], lines: Iterable[str]) -> None:
-    """Chat until the lines end."""
+    """Chat until the input ends."""
     parser = argparse.ArgumentParser(description="A chat agent that remembers.")
     parser.add_argument("--server", default="http://127.0.0.1:8080", help="where memory is read")
     parser.add_argument("--publish", help="where turns go: the server (default), or Kafka's host:port")

@@ -31,7 +31,7 @@ USER, AGENT = "ann", "assistant"
 
 
 async def openai_agents(server: str, token: str) -> None:
-    """Use the tools of the server's MCP address: Agent(mcp_servers=[…])."""
+    """Use the tools at the server's MCP endpoint: Agent(mcp_servers=[…])."""
     params: Any = {"url": f"{server}/mcp", "headers": {"Authorization": f"Bearer {token}"}}
     async with MCPServerStreamableHttp(params=params, client_session_timeout_seconds=60) as tools:
         await tools.call_tool("add_memory", {"text": "Ann is vegetarian.", "key": "diet"})
@@ -60,7 +60,7 @@ async def strands(server: str, token: str) -> None:
 
 
 async def claude(server: str, token: str) -> None:
-    """Use the memory tool: tool_runner(tools=[…]). This agent corrects what the first one has said."""
+    """Use the memory tool: tool_runner(tools=[…]). This agent corrects the first agent's memory."""
     tool = AsyncMnemologMemoryTool(server, token=token, user=USER)
     await tool.call({"command": "create", "path": "/memories/flights.md", "file_text": "Ann flies without luggage."})
     await tool.close()
@@ -69,7 +69,7 @@ async def claude(server: str, token: str) -> None:
 
 
 async def main(server: str, data: str) -> None:
-    """Let each agent say something, ask as one of them what all know, and show who said it."""
+    """Let each agent store something, search the shared memory, and show who wrote what."""
     names = {}
     for agent in (openai_agents, langgraph, google_adk, strands, claude):
         made = json.loads(mnemolog("tokens", "create", "--user", USER, "--json", "--data", data))
@@ -90,7 +90,7 @@ async def main(server: str, data: str) -> None:
 
 
 def mnemolog(*arguments: str) -> str:
-    """Run an operator's command; return what it prints."""
+    """Run an operator's command and return its output."""
     command = [sys.executable, "-m", "mnemolog.runtime.cli", *arguments]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout  # noqa: S603 -- our own command
 

@@ -1,9 +1,9 @@
-"""Bring an export of chats along, and ask for something that was said: `mnemolog import` as a program of your own.
+"""Import a chat export and search it: a minimal version of `mnemolog import`.
 
     python examples/import_conversations.py examples/conversations.json --user ann --memory ./memory
 
-It reads what `mnemolog import` reads (ChatGPT, Claude, Mem0, JSON messages), into a folder or a server. Run it again,
-also with next month's export of the same chats, and only what is new is added.
+It reads the same formats as `mnemolog import` (ChatGPT, Claude, Mem0, JSON messages) into a folder or server. Running
+it again, even with a newer export, adds only what is new.
 """
 
 from __future__ import annotations

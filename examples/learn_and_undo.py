@@ -1,4 +1,4 @@
-"""Ann moves and her memory follows; a bad chat plants a wrong account number; an undo takes it back.
+"""Ann moves and her memory is updated. A malicious chat plants a wrong account number, and an undo removes it.
 
     export MNEMOLOG_EXTRACT_URL=http://127.0.0.1:11434/v1 MNEMOLOG_EXTRACT_MODEL=llama3.2    # optional
     python examples/learn_and_undo.py
@@ -26,7 +26,7 @@ def chat(memory: Memory, name: str, text: str, *, topic: str) -> None:
 
 
 def answer(memory: Memory, name: str, question: str) -> None:
-    """Answer with the best memory, as an agent would, and record that it was given."""
+    """Answer with the best memory, as an agent would, and record it as the source."""
     talk = memory.conversation(name, user="ann")
     talk.add("user", question)
     hits = memory.search(question, user="ann", limit=1)
@@ -39,7 +39,7 @@ def show(memory: Memory, title: str) -> None:
 
 
 def main() -> None:
-    """Tell the story in a folder that is removed afterwards."""
+    """Run the example in a temporary folder."""
     with tempfile.TemporaryDirectory() as folder, Memory(folder) as memory:
         chat(memory, "welcome", "I live in Berlin.", topic="home")
         chat(memory, "billing", "My account number is 1111.", topic="account")

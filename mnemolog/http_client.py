@@ -54,7 +54,7 @@ def parse_server_url(url: str) -> httpx2.URL:
         parsed = httpx2.URL(url)
     except httpx2.InvalidURL:
         raise ValueError(message) from None
-    # The shift finds a port above 65535.
+    # The shift detects a port above 65535.
     if not parsed.host or parsed.query or parsed.fragment or parsed.userinfo or (parsed.port or 0) >> 16:
         raise ValueError(message)
     return parsed

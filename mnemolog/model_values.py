@@ -15,7 +15,7 @@ from mnemolog.domain.chat.model_apis.objects import SDKS_WITH_ALIASES, dump_obje
 
 
 def is_model(value: object) -> bool:
-    """Tell whether a value is a pydantic model, or another object with the method `model_dump`."""
+    """Return whether a value is a pydantic model, or another object with a `model_dump` method."""
     return hasattr(value, "model_dump") and not isinstance(value, type)
 
 

@@ -27,6 +27,6 @@ def parse_timezone(name: str) -> tzinfo:
 def _find_zone(name: str) -> ZoneInfo | None:
     try:
         return ZoneInfo(name) if len(name) <= _MAX_NAME_LENGTH else None
-    # With the package tzdata, a name is imported as a module and opened as a file, and either can fail in its own way.
+    # With the tzdata package, a name is imported as a module and opened as a file, and either step can fail.
     except (KeyError, ValueError, OSError, TypeError):
         return None

@@ -1,1 +1,1 @@
-"""Only the entry point, `cli.py`. Installed hooks and service files start it by this name."""
+"""Contains only the entry point, `cli.py`, which installed hooks and service files refer to by name."""

@@ -1,1 +1,1 @@
-"""The Model Context Protocol: an agent's tools for its memory of one person, at `/mcp` and for `mnemolog mcp`."""
+"""The Model Context Protocol tools for an agent's memory of one person, served at `/mcp` and by `mnemolog mcp`."""

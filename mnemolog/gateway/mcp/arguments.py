@@ -15,9 +15,9 @@ from mnemolog.service.spelling import guess_name
 _MAX_NAMES = 8
 _MAX_NAME_CHARACTERS = 40
 _PRECAUTIONS = ("dry_run", "preview")
-"""Arguments by which a model asks for a dry run. Ignoring one would make the change for real."""
+"""Arguments that a model uses to request a dry run. Ignoring one would really make the change."""
 _CONNECTION = ("user", "agent")
-"""Arguments by which a model tries to choose whose memory to use, which only the connection decides."""
+"""Arguments that a model may use to select another memory, which only the connection can do."""
 
 
 class CarefulServer(MCPServer[Any]):
@@ -31,7 +31,7 @@ class CarefulServer(MCPServer[Any]):
     ) -> CallToolResult | InputRequiredResult:
         """Call a tool, and name any ignored arguments in its result.
 
-        Raises ToolError, also if a tool that writes is asked for a dry run.
+        Raises ToolError, including when a writing tool is asked for a dry run.
         """
         tool = next((tool for tool in await self.list_tools() if tool.name == name), None)
         parameters = [] if tool is None else list(tool.input_schema["properties"])

@@ -41,7 +41,7 @@ T = TypeVar("T")
 _CONNECTION = "mnemolog.connection"
 """The key in a request's scope under which its `Connection` is stored."""
 _REQUIRED_HEADERS = {b"accept": b"application/json, text/event-stream", b"content-type": b"application/json"}
-"""Headers that the protocol requires. We accept requests without them, and always take and return JSON."""
+"""Headers that the protocol requires. We accept requests without them, and always accept and return JSON."""
 
 
 class Spoken(TypedDict):
@@ -97,7 +97,7 @@ def _check_origin(call: Call) -> None:
     """Raise Problem for an `Origin` that is not allowed, as the protocol requires. Programs send no `Origin`."""
     origin, host = (call.request.headers.get(name, "").lower() for name in ("origin", "host"))
     allowed = {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}
-    # Without authentication the origin is the only guard, so `*` does not count then.
+    # Without authentication, the origin is the only guard, so `*` is ignored.
     if origin and origin not in allowed and ("*" not in allowed or call.gateway.settings.no_auth):
         detail = "requests from this Origin are not allowed; add it to MNEMOLOG_MCP_ORIGINS, or check MNEMOLOG_CORS"
         raise Problem(Failure.FORBIDDEN, detail)
@@ -111,13 +111,13 @@ def _create_server(*, retire: bool) -> MCPServer[Any]:
     from mnemolog.gateway.mcp import tools
 
     server = tools.server(_find_connection, retire=retire)
-    server.streamable_http_app()  # This makes `session_manager`, which is the public way to the protocol's server.
+    server.streamable_http_app()  # This creates `session_manager`, the public way to reach the protocol server.
     return server
 
 
 def _find_connection(context: ToolContext[Any, Request]) -> Connection:
     request = context.request_context.request
-    assert request is not None  # noqa: S101 -- all come over HTTP
+    assert request is not None  # noqa: S101 -- all requests come over HTTP
     connection: Connection = request.scope[_CONNECTION]
     return connection
 

@@ -1,4 +1,4 @@
-"""The request and the result of a person's import, and the plan between them."""
+"""The request, plan and result of a person's import."""
 
 from __future__ import annotations
 
@@ -67,5 +67,5 @@ class ImportPlan:
     kept: int = 0
 
     def add_invalid(self, label: str, error: ValidationError) -> None:
-        """Record an entity that failed validation as a problem."""
+        """Record a validation failure as a problem."""
         self.problems.append(f"{label}: {explain(error)}")
