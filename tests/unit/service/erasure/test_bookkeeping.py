@@ -82,7 +82,7 @@ def test_marks_and_random_ids_never_match(add, plan, containing, metadata, name)
         ("hidden", {"value": {"a": 1}, "hidden": False}),
     ],
 )
-def test_a_match_in_the_format_around_the_content_is_only_possible(add, plan, containing, metadata):
+def test_a_match_in_metadata_around_the_content_is_only_listed_as_possible(add, plan, containing, metadata):
     message = add(metadata=metadata, role="assistant")
     assert plan(containing=containing) == [[], [message]]
 
@@ -109,7 +109,7 @@ def test_content_matches_wherever_it_is_stored(add, plan, containing, metadata, 
     assert plan(containing=containing) == [[message], []]
 
 
-def test_a_chat_goes_by_its_name_only_with_a_warning_and_not_by_a_part_of_a_number(add, plan, call):
+def test_matching_a_chats_name_gives_a_warning_and_part_of_a_number_is_only_possible(add, plan, call):
     by_chance = add(name="order-147115")
     assert plan(containing="4711") == [[], [by_chance]]
     assert call("erasure_plans.preview", user="ann", containing="morning")["warnings"] == []
@@ -117,26 +117,26 @@ def test_a_chat_goes_by_its_name_only_with_a_warning_and_not_by_a_part_of_a_numb
     assert "only in the name of their conversation" in warning
 
 
-def test_a_mark_makes_no_echo(add, plan):
+def test_an_internal_mark_does_not_create_an_echo(add, plan):
     said = add("My PIN is 4711.")
     add("Noted.", {REF: "pin-4711"}, role="assistant")
     assert plan(about=said) == [[said], []]
 
 
 @pytest.mark.usefixtures("story")
-def test_a_condition_takes_no_note_but_the_name_of_its_conversation_does(plan):
+def test_notes_are_erased_by_their_conversations_name_but_not_by_a_condition(plan):
     assert len(plan(where={"topic": {"$ne": "travel"}})[0]) == 2
     assert len(plan(containing="chat")[0]) == 3
 
 
 @pytest.mark.usefixtures("story")
-def test_an_undo_lists_no_note(call, context):
+def test_an_undo_does_not_list_notes(call, context):
     plan = call("undo.preview", user="ann", writer=context().principal.actor)
     assert [change["text"] for change in plan["changes"]] == ["Good morning.", "It is sunny."]
 
 
 @pytest.mark.usefixtures("story")
-def test_no_count_has_a_note(add, call, operator):
+def test_counts_exclude_notes(add, call, operator):
     add(NO_WORDS, {ERASED_STEP: True}, role="tool")
     exported = call("people.export", user="ann")["messages"]
     assert {mark for message in exported for mark in message.get("metadata", ())} >= set(NOTE_MARKS)
@@ -158,7 +158,7 @@ def test_no_count_has_a_note(add, call, operator):
         (Filter(role="ASSISTANT"), []),
     ],
 )
-def test_no_list_by_offset_has_a_note(parts, run, context, row_filter, texts):
+def test_lists_by_offset_exclude_notes(parts, run, context, row_filter, texts):
     rows, _ = run(parts.services.conversations.slice_rows(context(), Slice(row_filter, 1, 10, with_total=True)))
     _, total = run(parts.services.conversations.slice_rows(context(), Slice(row_filter, 0, 0, with_total=True)))
     assert ([row["content"] for row in rows], total) == (texts, len(texts) + 1)

@@ -94,7 +94,7 @@ def test_every_version_of_an_edited_message_must_have_expired(memory, chat, monk
 
 
 @pytest.mark.parametrize("is_erased", [False, True])
-def test_a_reply_that_was_never_stored_counts_like_its_question(memory, chat, monkeypatch, is_erased):
+def test_a_reply_that_was_never_stored_is_treated_like_its_question(memory, chat, monkeypatch, is_erased):
     (question,) = chat.sync([LOCKER], store=True)
     if is_erased:
         chat.delete_message(question.id)
@@ -120,7 +120,7 @@ def test_a_new_message_from_the_assistant_can_follow_an_expired_turn(memory, cha
 
 @pytest.mark.parametrize("is_seen", [False, True])
 @pytest.mark.parametrize("is_reversed", [False, True])
-def test_an_undo_outlasts_the_expiry(memory, chat, monkeypatch, is_reversed, is_seen):
+def test_an_undo_still_applies_after_its_message_expires(memory, chat, monkeypatch, is_reversed, is_seen):
     """The undone message expires together with one that is not undone."""
     chat.sync([LOCKER, ADDRESS], store=True)
     since = chat.messages()[1].created
@@ -210,7 +210,7 @@ def test_an_old_reply_between_expired_replies_is_not_taken_for_a_follow_up(memor
     assert [held.state for held in chat.sync(FARES, store=True)] == ["gone"] * 4 + ["stored"]
 
 
-def test_a_restore_keeps_expired_and_erased_messages_apart(folder, tmp_path, monkeypatch):
+def test_a_restore_distinguishes_expired_from_erased_messages(folder, tmp_path, monkeypatch):
     backup, erasures, restored = (str(tmp_path / name) for name in ("backup.tar", "list", "restored"))
     with Memory(folder) as memory:
         chat = memory.conversation("chat", user="ida")
@@ -228,7 +228,7 @@ def test_a_restore_keeps_expired_and_erased_messages_apart(folder, tmp_path, mon
     assert main(["audit", "verify", "--data", restored]) == 0
 
 
-def test_moves_keep_expired_and_erased_messages_apart(memory, chat, monkeypatch):
+def test_export_and_import_distinguish_expired_from_erased_messages(memory, chat, monkeypatch):
     _, locker = chat.sync([ADDRESS, LOCKER], store=True)
     chat.delete_message(locker.id)
     expire_messages(memory, monkeypatch)
