@@ -1,4 +1,4 @@
-"""mnemolog's own marks and notes are nobody's content: no plan takes them, and no count or list has them."""
+"""Internal marks and notes are not user content, so plans, counts and lists ignore them."""
 
 import json
 

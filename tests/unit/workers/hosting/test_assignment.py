@@ -30,7 +30,7 @@ def test_a_stopping_worker_ignores_a_new_assignment() -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            await asyncio.sleep(0)  # closing takes a moment, in which the other share comes
+            await asyncio.sleep(0)  # the new assignment arrives while this closes
             running.discard(partition)
 
     async def story() -> None:
@@ -61,7 +61,7 @@ def test_guarantee_1_a_reassigned_partition_waits_for_its_old_task() -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            for _ in range(9):  # Any few turns of the loop, in which the new task could start too early.
+            for _ in range(9):  # A few turns of the loop, in which the new task could start too early.
                 await asyncio.sleep(0)
             saved.append("saved")
 
@@ -112,7 +112,7 @@ def test_only_a_lasting_outage_starts_a_rebalance(monkeypatch):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_flapping_store_counts_as_lost_until_it_is_steady(monkeypatch, seed):
-    """All workers of an overloaded server then report the same, so no partition moves."""
+    """All workers of an overloaded server then report the same state, so no partition moves."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment._PROBE_SECONDS", 0)
@@ -160,7 +160,7 @@ def test_a_member_that_is_cut_off_from_its_group_takes_no_partition_back(monkeyp
 
 
 def test_a_standby_that_hangs_is_not_offered_as_caught_up(monkeypatch):
-    """After a network cut, it would get the partition at once, and stop it for the whole replay."""
+    """After a network cut, it would get the partition immediately, and block it for the whole replay."""
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
     monkeypatch.setattr("mnemolog.workers.hosting.assignment.time", clock)
     assignment = Assignment(Cluster("nowhere:1", 2), "memory.commands", "sequencer", None)
