@@ -67,6 +67,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 
 def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Server) -> None:
+    """The rewrite is too quick to notice, so it need not wait for the night."""
     until(lambda: not server.copies())
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))
     until(lambda: not server.copies())

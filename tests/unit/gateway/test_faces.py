@@ -258,6 +258,7 @@ def test_an_endless_body_is_cut_off() -> None:
 
 
 def test_a_truncated_body_is_400_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """A client that disconnects is not a server error."""
     assert raw(Server(no_auth=True), "POST", "/v1/memories", [], None)[0] == 400
     assert caplog.text == ""
 

@@ -128,6 +128,7 @@ def test_guarantee_10_a_malformed_position_is_rejected(text: str) -> None:
 
 
 def test_a_write_does_not_wait_for_a_position() -> None:
+    """Only reads depend on the state of the views."""
     server = Server()
     assert server.sap("POST", "/v1/memories", json=MEMORY, headers={"mnemolog-position": "1/0:1"}).status_code == 201
     assert server.world.looks == []

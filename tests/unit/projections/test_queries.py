@@ -114,6 +114,7 @@ def test_lists_and_counts_are_the_same_over_one_partition_and_over_four(
 
 @pytest.mark.parametrize("what", ["memories", "messages"])
 def test_equal_timestamps_in_several_partitions_are_ordered_by_id(what: str) -> None:
+    """Otherwise pages could repeat or skip a row."""
 
     async def compared() -> None:
         here = await filled(4, ties=True)

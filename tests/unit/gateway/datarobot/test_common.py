@@ -163,6 +163,7 @@ def test_if_match_is_accepted_in_every_spelling(header: str | None, version: int
 
 @pytest.mark.parametrize("header", ["abc", '"3', "-1", "", "1.0", "9" * 30, '"1", "2"'])
 def test_a_malformed_if_match_is_422_rather_than_ignored(header: str) -> None:
+    """Ignoring it could overwrite another writer's change."""
     server = Server()
     path = session_of(server)
     sent = len(server.world.envelopes)
