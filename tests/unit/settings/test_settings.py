@@ -75,7 +75,7 @@ def test_options_override_variables_and_variables_override_the_file(
         ("MNEMOLOG_CHAT_URL", "http://127.0.0.1:11434/\tv1", "a URL like"),
     ],
 )
-def test_a_wrong_variable_is_named_with_what_it_must_be(
+def test_a_wrong_variable_gets_an_error_that_says_what_it_must_be(
     variable: str, value: str, needs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(variable, value)
