@@ -141,7 +141,7 @@ def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
     limits = [text.format(form[keyword]) for form in forms for keyword, text in _LIMITS.items() if keyword in form]
     default = [f"default {json.dumps(schema['default'], ensure_ascii=False)}"] if "default" in schema else []
 
-    # Use the first description: the field's own, an alternative's, or that of an array's items.
+    # Use the first description: the field's own, an alternative's, or the array items'.
     described = [*forms, *(form["items"] for form in forms if isinstance(form.get("items"), dict))]
     description = next((form["description"] for form in described if form.get("description")), "")
     return (

@@ -52,7 +52,7 @@ class Links:
         return f"{url}/console#once={code}"
 
     def take(self, code: str) -> str | None:
-        """Redeem a one-time code and return its tenant; None if the code is unknown, expired or already used."""
+        """Redeem a one-time code and return its tenant, or None if the code is unknown, expired or already used."""
         file = self._locate_link(code)
         tenant = self._read(file)
         try:

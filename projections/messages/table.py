@@ -155,7 +155,7 @@ class MessageTable:
         self._append_columns(blocks)
 
     def __len__(self) -> int:
-        """Return the number of messages. A snapshot shares the growing list of ids, but has columns of its own."""
+        """Return the number of messages. A snapshot shares the growing list of ids, but has its own columns."""
         return len(self.time)
 
     @property

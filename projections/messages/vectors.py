@@ -103,4 +103,4 @@ class MessageVectors(Protocol):
     def open_table(
         self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]
     ) -> TableVectors:
-        """Return the vectors of an owner's table. `spans` are those of its stored blocks, with their positions."""
+        """Return the vectors of an owner's table. `spans` lists its stored blocks with their positions."""

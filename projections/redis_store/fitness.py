@@ -5,7 +5,7 @@
    shows it, too.
 3. The same applies if scripts may read only declared keys: the rows in an index are not known beforehand.
 4. If an ACL blocks INFO, a warning is logged once and Redis is used anyway.
-5. Kvrocks has rules of its own (`kvrocks.py`).
+5. Kvrocks has its own rules (`kvrocks.py`).
 """
 
 from __future__ import annotations

@@ -98,7 +98,7 @@ async def _explain_failure(link: Link) -> str:
 
 
 async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
-    """Return the timestamp (µs) since which compacted keys may still be in the manifest; None after a restart."""
+    """Return the timestamp (µs) since which compacted keys may remain in the manifest, or None after a restart."""
     (timestamps,) = await link.ask(("HMGET", f"{app}:manifest", *await _read_run_names(link)))
     return min((int(timestamp) for timestamp in timestamps if timestamp is not None), default=None)
 

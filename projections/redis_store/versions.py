@@ -309,7 +309,7 @@ async def remove(link: Link, names: PartitionKeys) -> None:
 
 
 async def _unlink_discarded(link: Link, checkpoint_key: bytes, keys: Iterable[bytes]) -> bool:
-    """Delete keys if the checkpoint `checkpoint_key` still says that they are discarded; return whether it does."""
+    """Delete keys if `checkpoint_key` still marks them as discarded, and return whether it does."""
     _, text = await link.ask(("WATCH", checkpoint_key), ("GET", checkpoint_key))
     if parse_checkpoint(text) != DISCARDED:
         await link.ask(("UNWATCH",))

@@ -29,7 +29,7 @@ SELECT p.score, coalesce(r.key, '') FROM view_places p LEFT JOIN view_rows r ON 
 
 
 class SqliteDump:
-    """Reads the tables of `SqliteStore` on a connection of its own."""
+    """Reads the tables of `SqliteStore` on its own connection."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         """`connection` must not be used for anything else."""

@@ -119,7 +119,7 @@ class Indexer:
         return self._maker.failed
 
     async def step(self) -> int:
-        """Index the next batch, then look ahead; return the number of records in the batch."""
+        """Index the next batch, look ahead, and return the batch's record count."""
         if time.monotonic() >= self._next_check:
             await self._seek_checkpoint()
             self._next_check = time.monotonic() + self._recheck_seconds

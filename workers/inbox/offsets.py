@@ -60,7 +60,7 @@ async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
 
 
 async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range] | None:
-    """Wait at most `seconds` for the inbox's current records to be forwarded; return the remainder by partition.
+    """Wait up to `seconds` for the inbox's current records to be forwarded, and return the remainder by partition.
 
     Acknowledged records that are blocked by an open transaction are included. Returns None if the topic is not visible.
     Raises Unavailable.

@@ -4,7 +4,7 @@
 2. Queries scan the relevant partitions from beginning to end. This is acceptable because only auditors run them, and
    rarely.
 3. Kafka only rolls and compacts segments after an append, so `append_empty_records` writes to idle partitions.
-4. The last use of a credential has a key of its own, which begins with `use/`.
+4. A credential's last use has its own key, which begins with `use/`.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ class SqliteUsage:
         return sum([await self._delete_records(selection) for selection in selections])
 
     async def _delete_records(self, selection: UsageFilter) -> int:
-        """Delete the matching records in small batches, so that others can write in between; return their number."""
+        """Delete the matching records in small batches, so that others can write in between. Return the count."""
         clause, values = _build_selection(selection)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {clause} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
 

@@ -81,7 +81,7 @@ class HidingReader:
         return await self._log.commands(partition, start, limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
-        """Return the offset of the first kept command, and that of the next one."""
+        """Return the offsets of the first kept command and the next one."""
         return await self._log.bounds(partition)
 
     # ---- what is hidden ----------------------------------------------------------------------------------------------

@@ -48,7 +48,7 @@ class HistoryScope(NamedTuple):
 
 @dataclass(slots=True)
 class _Item:
-    """An entry in the outline. For an erased fact, `location` is that of its erasure."""
+    """An entry in the outline. For an erased fact, `location` points to its erasure."""
 
     stream: str
     version: int

@@ -35,7 +35,7 @@ class Footprint:
 
     tenant: str
     slots: Collection[int] | None
-    """The erasure's slots; None if they are unknown, so that any slot may be affected."""
+    """The erasure's slots, or None if they are unknown and any slot may be affected."""
     things: set[str]
     """The keys of the erased rows."""
     time: int

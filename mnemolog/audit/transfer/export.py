@@ -156,7 +156,7 @@ def open_fact_writer(file: Path, manifest: ExportManifest) -> Iterator[Callable[
 
 
 async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: ExportManifest, predicate: Chosen) -> bool:
-    """Write the wanted facts and fill in the manifest; return False if any was erased since `extent` was computed."""
+    """Write the wanted facts and fill in the manifest. Return False if any was erased since `extent` was computed."""
     fact_count = 0
     with open_fact_writer(file, manifest) as write_fact:
         async for record in merge_partitions(

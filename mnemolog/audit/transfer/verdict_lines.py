@@ -172,7 +172,7 @@ def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) 
 
 
 def _fold_learned(facts: Sequence[Fact]) -> MemoryState | None:
-    """Return the state after these facts; None unless they are those of a learned memory."""
+    """Return the state after these facts, or None unless they belong to a learned memory."""
     added = facts[0].payload
     if not isinstance(added, MemoryAdded) or added.learned is None:
         return None

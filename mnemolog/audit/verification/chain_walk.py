@@ -70,7 +70,7 @@ class _Slot:
     roots: dict[int, bytes] = field(default_factory=dict)
     """The tree's root at each size that a signed head has."""
     holes: list[tuple[int, int]] = field(default_factory=list)
-    """The ordinal of each erased fact, with that of its `Erased`."""
+    """Maps each erased fact's ordinal to the ordinal of its `Erased` fact."""
 
 
 class ChainCheck:
@@ -179,7 +179,7 @@ class ChainCheck:
     # ---- one record --------------------------------------------------------------------------------------------------
 
     def _check_control(self, record: FactRecord) -> None:
-        """Advance `position` to that of a control record."""
+        """Advance `position` to a control record's position."""
         position = Position.parse(record.headers["position"])
         if position > self.position:
             self.position, self.last = position, record.headers["command"]

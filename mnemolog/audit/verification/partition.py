@@ -43,7 +43,7 @@ class PartitionReport:
     facts: int = 0
     derived: int = 0  # facts reproduced byte for byte from their commands
     folded: int = 0  # the facts that were applied without that check
-    rows: int | None = None  # the rows of the views that were compared; None if the views were not
+    rows: int | None = None  # the view rows that were compared, or None if the views were skipped
     heads: dict[int, tuple[int, str]] = field(default_factory=dict)
     strays: Sequence[int] = ()
     unprojected: int = 0  # facts not compared because the views lag
@@ -171,7 +171,7 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> _Attempt:
 
 
 async def _find_fold_end(partition: int, check: Check, end: int) -> int:
-    """Return the offset up to which the views are folded: that of the stored views, but at most `end`."""
+    """Return the offset to fold the views to: the stored views' offset, capped at `end`."""
     if (views := check.views) is None:
         return end
 
@@ -235,7 +235,7 @@ async def _verify_in_parallel(
 async def _compare_views(
     log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences, *, end: int
 ) -> int | None:
-    """Fold the views and compare them; return the number of rows compared, None if there are no views to compare."""
+    """Fold and compare the views. Return the number of rows compared, or None if there are no views."""
     try:
         await fold_to(log, folded, partition, await _find_fold_end(partition, check, end))
         return None if check.views is None else await compare(log, check.views, folded, partition, differences)

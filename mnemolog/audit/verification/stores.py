@@ -87,7 +87,7 @@ class FoldedViews:
 
 
 async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition: int, differences: Differences) -> int:
-    """Compare the stored views with the fold, and report differences; return the number of rows compared.
+    """Compare the stored views with the fold, report differences, and return the number of rows compared.
 
     1. Fold up to the checkpoint of the store, and compare everything.
     2. A differing row or index may have changed while it was read. Compare only those again, until the checkpoint does

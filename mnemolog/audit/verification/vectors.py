@@ -33,7 +33,7 @@ class VectorCounts(NamedTuple):
 
 
 class ExpectedVector(NamedTuple):
-    """The expected properties of a memory's vector. `offset` is that of the fact that last set the text."""
+    """The expected properties of a memory's vector. `offset` locates the fact that last set the text."""
 
     version: int
     scope: Scope

@@ -1,7 +1,7 @@
 """Log failed authentications with their client address, which may reveal an attack or a misconfigured client.
 
-1. The first failure is logged at once. Those of the next minute are summarized in one line at its end, so the log
-   cannot be flooded.
+1. The first failure is logged immediately. Failures in the next minute are summarized in one line, so the log cannot be
+   flooded.
 2. A line contains addresses, never credentials. Beyond `_MAX_COUNTERS` addresses, the rest are counted together.
 3. Known reasons are logged, because the response does not reveal them.
 """

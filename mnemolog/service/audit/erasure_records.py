@@ -75,7 +75,7 @@ class ErasureRecords:
         if erasure_id is None:
             return None
 
-        # The id may be that of a user's open erasure, of an owner's open erasure, or of a closed one.
+        # The id may belong to a user's open erasure, an owner's open erasure, or a closed one.
         partition = partition_of(slot_in(erasure_id), self._partitions)
         row_keys = [keys.person(tenant, erasure_id), keys.owner(tenant, erasure_id), keys.erasure(tenant, erasure_id)]
         person_row, owner_row, closed_row = await self._store.rows(partition, row_keys)

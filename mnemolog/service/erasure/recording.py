@@ -30,7 +30,7 @@ from mnemolog.service.erasure.backlog import Backlogs
 from mnemolog.service.erasure.cutoff import CommandEnds, Cutoffs
 from mnemolog.service.errors import ServiceError, rejection_error
 
-_BACKLOG_PART = "backlog"  # gives a backlog's record a command id of its own under the call's idempotency key
+_BACKLOG_PART = "backlog"  # gives a backlog's record its own command id under the call's idempotency key
 NOBODY = "(the whole tenant)"
 """The user of an erasure that is not about a person."""
 

@@ -4,7 +4,7 @@ A step's key part (see `replies.py`) is made of its role, its calls' ids, and a 
 `turn.run` stores its replies with calls through `moves.py` instead.
 
 A step of a long turn reads only the last replies, and leaves it to the sequencer to recognize a retry. The whole turn
-is read only for a retry, or if the calls lack ids of their own.
+is read only for a retry, or if the calls lack unique ids.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ class StepWriter:
         return unfinished
 
     async def withdraw_if_ended(self, step: Message, answer_part: str) -> bool:
-        """Withdraw a step that follows its turn's answer, so that it is not run. Return whether it was withdrawn."""
+        """Withdraw a live step that follows its turn's answer, so that it is not run. Return whether that happened."""
         if step.withdrawn or not await self._follows_answer(step.id, answer_part):
             return False
         await self._replies.withdraw(step.id, "ended")
