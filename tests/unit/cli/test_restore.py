@@ -437,3 +437,19 @@ def test_a_restore_reports_the_holds_in_force_and_that_newer_ones_are_lost(run: 
     restored = run("restore", "backup.tar", *options, where=Path("restored"))
     assert "users under a legal hold: 1; if you placed a hold after 20" in restored.out
     assert "legal hold" in run("people", "erase", "ann", where=Path("restored")).err
+
+
+def test_a_hold_that_a_restore_could_not_place_stays_in_the_list(run: Run, data: Path) -> None:
+    for user, backup in (("ann", "monday.tar"), ("bob", "tuesday.tar")):
+        with Memory(data) as memory:
+            memory.add("Likes tea.", user=user)
+        assert run("backup", backup).code == 0
+    for user in ("ann", "bob"):
+        assert run("people", "hold", user).code == 0
+    assert "users under a legal hold: 1;" in restore(run, "monday.tar", "monday").out
+
+    assert run("people", "release", "ann", where=Path("monday")).code == 0
+    assert run("erasures", "list", "list", where=Path("monday")).code == 0
+    restored = run("restore", "tuesday.tar", "--erasures", "list", where=Path("tuesday"))
+    assert "users under a legal hold: 1;" in restored.out
+    assert "legal hold" in run("people", "erase", "bob", where=Path("tuesday")).err
