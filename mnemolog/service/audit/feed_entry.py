@@ -19,6 +19,7 @@ class FeedFields(TypedDict, total=False):
     emitter: Annotated[Json, Field(description="who wrote an event; if its `type` is `agent`, its `id` is the agent")]
     user: Annotated[str | None, Field(description="the user of a named session's event, or of a space")]
     session: Annotated[str | None, Field(description="the name of an event's session, if it was added by name")]
+    deduplication_key: Annotated[str | None, Field(description="the name of a named session, in `session-created`")]
     created: Annotated[str | None, Field(description="the original time, if it differs from the entry's `time`")]
     space: Annotated[str, Field(description="the id of the space that contains a session")]
     content: Annotated[str, Field(description="the text of a memory or message")]
