@@ -58,7 +58,7 @@ Expiring it is not enough, because Kvrocks keeps the key for another millisecond
 async def hold_lease(
     wire: RedisTransport, key: str, name: str, activity: str, seconds: float = SECONDS
 ) -> AsyncIterator[None]:
-    """Hold a lease for the duration of the block. Raises Unavailable if it is already taken, or is lost."""
+    """Hold a lease for the duration of the block. Raises Unavailable if another owner has it, or if it is lost."""
     loop = asyncio.get_running_loop()
     duration_ms = round(seconds * 1_000)
     lease_timeout = asyncio.timeout_at(loop.time() + seconds)

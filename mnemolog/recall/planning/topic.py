@@ -68,7 +68,8 @@ class _Wording(NamedTuple):
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     """Return a question's topic.
 
-    A similarity threshold disables plans, overviews and the detection of requests for earlier answers.
+    A threshold asks for similar texts only, so it disables plans, overviews and the detection of requests for earlier
+    answers.
     """
     if question.is_greeting:
         return Topic()

@@ -225,7 +225,7 @@ class _Rewriter:
         return None
 
     def _read_empty_tag(self, name: str, source: str) -> str:
-        """Return the visible text of a self-closing tag, such as `<Card title="Leave" />`."""
+        """Return the visible text of a tag that has no content, such as `<Card title="Leave" />`."""
         container = Container(name, tags.find_text(dict(tags.list_attributes(source))))
         self._number_step(container, name, source)
         return container.label
