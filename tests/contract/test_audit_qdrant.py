@@ -117,7 +117,7 @@ async def unnoticed(shared: qdrants.OwnLoop) -> list[str]:
     return missed
 
 
-def test_every_change_of_a_vector_is_found(shared: qdrants.OwnLoop) -> None:
+def test_the_audit_finds_every_changed_vector(shared: qdrants.OwnLoop) -> None:
     """One that is missing, left over, of another version, owner, tenant or text; nothing where nothing changed."""
     assert shared.run(unnoticed(shared)) == []
 
@@ -156,7 +156,7 @@ def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnL
     assert shared.run(differences()) == []
 
 
-def test_guarantee_7_the_points_of_messages_follow_every_erasure_and_an_audit_knows_them(shared) -> None:
+def test_guarantee_7_message_points_are_erased_with_their_messages_and_audited(shared) -> None:
     """Those that come after the fold are no difference. One of another owner is, and so is one that has stayed."""
 
     async def story() -> None:

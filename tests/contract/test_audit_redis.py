@@ -93,7 +93,7 @@ async def _tampered(corner: Corner) -> list[str]:
     return missed
 
 
-def test_every_change_in_redis_is_found(corner: Corner) -> None:
+def test_the_audit_finds_every_change_in_redis(corner: Corner) -> None:
     """A row or an index that is gone, a field, a place or a member that is another; nothing where nothing changed."""
     assert asyncio.run(_tampered(corner)) == []
 

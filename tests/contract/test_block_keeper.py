@@ -140,7 +140,7 @@ def test_only_owners_with_many_settled_rows_get_blocks(runner, views):
     runner.run(scenario())
 
 
-def test_a_reader_makes_missing_blocks_and_stores_none(runner, views):
+def test_a_reader_builds_missing_blocks_without_storing_them(runner, views):
     async def scenario():
         ids = await views.add(ANN, 300)
         await views.make_blocks()
@@ -154,7 +154,7 @@ def test_a_reader_makes_missing_blocks_and_stores_none(runner, views):
     runner.run(scenario())
 
 
-def test_an_erasure_costs_one_block_and_the_last_one_leaves_no_key(runner, views):
+def test_an_erasure_rebuilds_one_block_and_erasing_everything_leaves_no_keys(runner, views):
     async def scenario():
         ids = await views.add(ANN, 801)
         await views.make_blocks()
@@ -170,7 +170,7 @@ def test_an_erasure_costs_one_block_and_the_last_one_leaves_no_key(runner, views
     runner.run(scenario())
 
 
-def test_a_growing_history_costs_the_same_for_each_row(runner, views):
+def test_the_cost_per_row_stays_constant_as_the_history_grows(runner, views):
     async def scenario():
         for _ in range(30):
             await views.add(ANN, 70)
@@ -219,7 +219,7 @@ def test_the_next_keeper_finishes_the_work_of_one_that_died(runner, views, monke
     runner.run(scenario())
 
 
-def test_guarantee_7_a_block_that_is_made_during_an_erasure_is_made_again(runner, views, monkeypatch):
+def test_guarantee_7_a_block_built_during_an_erasure_is_rebuilt(runner, views, monkeypatch):
     begun = threading.Event()
     erased = threading.Event()
 
@@ -241,7 +241,7 @@ def test_guarantee_7_a_block_that_is_made_during_an_erasure_is_made_again(runner
     runner.run(scenario())
 
 
-def test_a_full_store_gets_its_blocks_once_it_has_room(runner, views):
+def test_blocks_are_built_once_a_full_store_has_room_again(runner, views):
     made_while_full = []
 
     async def measure_room():
@@ -259,7 +259,7 @@ def test_a_full_store_gets_its_blocks_once_it_has_room(runner, views):
     runner.run(scenario())
 
 
-def test_a_damaged_row_stops_no_other_owner_and_is_not_logged(runner, views, caplog):
+def test_a_damaged_row_does_not_block_other_owners_and_its_content_is_not_logged(runner, views, caplog):
     async def scenario():
         await views.add(ANN, 100, number="a secret")
         await views.add(BOB, 401)
@@ -296,7 +296,7 @@ def test_redis_is_not_asked_about_an_idle_or_a_suspended_partition(runner, views
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_after_any_changes_a_reader_splits_only_few_rows(runner, views, seed):
+def test_after_random_changes_few_rows_remain_outside_blocks(runner, views, seed):
     """The keeper runs meanwhile. A dictionary tells which rows there must be."""
     chance = random.Random(seed)
 
@@ -323,7 +323,7 @@ def test_after_any_changes_a_reader_splits_only_few_rows(runner, views, seed):
     runner.run(scenario())
 
 
-def test_a_block_of_an_earlier_format_is_not_read_and_goes_with_an_erasure_or_the_next_write(runner, views):
+def test_an_old_format_block_is_ignored_and_removed_by_an_erasure_or_the_next_write(runner, views):
     blocks_key = PartitionKeys(views.corner.app, "1", 0).blocks(ANN)
 
     async def story():

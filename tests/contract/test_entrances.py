@@ -114,14 +114,14 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_every_structured_form_is_the_same_event(entrance, user, form):
+def test_every_structured_form_is_read_as_the_same_event(entrance, user, form):
     events = map(FORMS[form], make_events(entrance.site, user))
     check_same_events(entrance, user, [*map(encode_structured, events)])
 
 
 @with_headers
 @pytest.mark.parametrize("charset", ["", "iso-8859-1", "utf-16"])
-def test_binary_mode_is_the_same_event(entrance, user, charset):
+def test_binary_mode_is_read_as_the_same_event(entrance, user, charset):
     messages = []
     for event in make_events(entrance.site, user):
         body = json.dumps(event.pop("data"), ensure_ascii=False).encode(charset or "utf-8")
@@ -132,7 +132,7 @@ def test_binary_mode_is_the_same_event(entrance, user, charset):
     check_same_events(entrance, user, messages)
 
 
-def test_a_batch_is_atomic_and_session_id_guards_it(entrance, user):
+def test_a_batch_is_atomic_and_guarded_by_the_session_id(entrance, user):
     def encode(kind, **data):
         data |= {"user": user, "session": "shop"}
         return encode_structured(make_events(entrance.site, uuid4().hex)[0] | {"type": kind, "data": data})
@@ -167,7 +167,7 @@ def test_the_async_client_publishes_and_queries_a_batch(server, user):
 
 
 @pytest.mark.parametrize("name", ["writer", "eventType", "from", "body"])
-def test_the_event_query_refuses_a_filter_that_it_lacks(server, name):
+def test_the_event_query_rejects_an_unknown_filter(server, name):
     assert f"{name}: there is no such parameter" in server.http.get("/events", params={name: "x"}).text
 
 
@@ -229,7 +229,7 @@ def test_both_publishers_send_the_same_events(server, user, tmp_path, where):
     ],
     ids=["type", "no data", "base64", "content type"],
 )
-def test_a_wrong_event_gets_the_same_error(entrance, user, change, error):
+def test_an_invalid_event_gets_the_same_error_everywhere(entrance, user, change, error):
     assert error in entrance.send([encode_structured(event | change) for event in make_events(entrance.site, user)])
     assert read_texts(entrance.site.memory, user) == [[], [], []]
 
@@ -245,7 +245,7 @@ def test_an_old_time_without_created_gets_one_warning(entrance):
         assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
 
 
-def test_a_line_that_names_its_tenant_asks_for_the_option_and_ends_no_run(server, tmp_path, capsys):
+def test_a_line_for_another_tenant_is_reported_and_does_not_stop_the_run(server, tmp_path, capsys):
     file = tmp_path / "events.jsonl"
     events = [inbox_event(tenant, user="mixed", text=tenant, tenant=tenant) for tenant in ("bolt", "local")]
     file.write_bytes(b"\n".join(events))

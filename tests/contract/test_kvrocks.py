@@ -69,7 +69,7 @@ def start():
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 @pytest.mark.parametrize("snapshots", ["no", "yes"])
-def test_guarantee_7_dropped_rows_blocks_and_names_leave_the_files(start, snapshots, is_compacted):
+def test_guarantee_7_dropped_rows_blocks_and_names_are_removed_from_the_files(start, snapshots, is_compacted):
     views = start("--txn-context-enabled", snapshots)
     views.write(Put("a", {"t": TEXT}), Rank("a", "f", NAME, 1), Put("b", {"t": "stays"}), Rank("b", "f", "other", 1))
     views.run(views.store.put_block(0, NAME, "words", Span(1, 1, 1), TEXT.encode()))
@@ -182,7 +182,7 @@ UNSAFE = {
 }
 
 
-def test_unsafe_settings_are_refused_with_every_remedy_before_anything_is_stored(start):
+def test_unsafe_settings_are_rejected_with_advice_before_anything_is_stored(start):
     views = start(*(word for name, value in UNSAFE.items() for word in (f"--{name}", value)))
     for call in (views.store.read_checkpoint(0), views.store.apply(0, 0, [Put("a", {"t": TEXT})], at(1))):
         with pytest.raises(Unavailable) as refusal:
@@ -215,7 +215,7 @@ def test_a_cluster_a_numbered_database_and_a_namespace_are_refused(start):
         views.run(read(views.server.url.replace("//", "//:token@")))
 
 
-def test_guarantee_7_settings_that_change_keep_an_erasure_waiting(start):
+def test_guarantee_7_changing_to_unsafe_settings_keeps_an_erasure_waiting(start):
     views = start()
     views.write(Put("a", {"t": TEXT}))
     views.write(Drop("a"))
@@ -279,7 +279,7 @@ def test_discarded_and_replaced_views_leave_no_key(start):
     assert views.run(views.corner.keys("1")) == []
 
 
-def test_storing_a_block_makes_no_projector_repeat_its_batch(start):
+def test_storing_a_block_does_not_make_a_projector_repeat_its_batch(start):
     views = start()
     views.fill(3)
     checkpoint = views.run(views.store._versions.names(0)).checkpoint
@@ -295,7 +295,7 @@ def test_storing_a_block_makes_no_projector_repeat_its_batch(start):
     assert views.run(views.store.blocks(0, "i", "words", limit=9)) == [(Span(0, 2, 3), b"block")]
 
 
-def test_an_audit_reads_a_long_index_whole(start):
+def test_an_audit_reads_all_of_a_long_index(start):
     views = start()
     views.fill(1_001)
 

@@ -198,7 +198,7 @@ def rising(offsets: Sequence[int]) -> bool:
 
 
 @story
-async def test_commands_come_back_as_they_were_appended_in_order_at_rising_offsets(topics: Topics) -> None:
+async def test_commands_are_read_back_unchanged_and_in_order_at_increasing_offsets(topics: Topics) -> None:
     """Key, headers and value survive to the byte, and `append` has told the offsets."""
     log = await topics.open()
     said = [command("a", b"\x00\xff"), command("b", "ä".encode()), command("c")]
@@ -213,7 +213,7 @@ async def test_commands_come_back_as_they_were_appended_in_order_at_rising_offse
 
 
 @story
-async def test_a_read_of_commands_begins_at_its_offset_and_ends_at_its_limit(topics: Topics) -> None:
+async def test_reading_commands_respects_the_offset_and_limit(topics: Topics) -> None:
     """From the middle, from a hole, from behind the end; none is left out or comes twice."""
     log = await topics.open()
     offsets = [at for n in range(7) for at in await log.append(0, [command(f"c{n}")])]
@@ -224,7 +224,7 @@ async def test_a_read_of_commands_begins_at_its_offset_and_ends_at_its_limit(top
 
 
 @story
-async def test_bounds_are_the_first_command_kept_and_the_next_one(topics: Topics) -> None:
+async def test_bounds_are_the_first_retained_offset_and_the_next_offset(topics: Topics) -> None:
     """An empty topic starts where it ends; what comes next lies above all that is there, and where the next lands."""
     log = await topics.open()
     assert await log.bounds(0) == (0, 0)
@@ -253,7 +253,7 @@ async def test_commands_that_retention_removes_raise_the_lower_bound(topics: Top
 
 
 @story
-async def test_times_rise_strictly_whatever_the_clock_does(topics: Topics) -> None:
+async def test_timestamps_strictly_increase_even_if_the_clock_stops_or_goes_back(topics: Topics) -> None:
     """Within a batch, between batches, with a clock that stands still or is set back."""
     topics.needs(here="a broker stamps times in whole milliseconds, and decide makes them rise")
     log = await topics.open()
@@ -270,7 +270,7 @@ async def test_times_rise_strictly_whatever_the_clock_does(topics: Topics) -> No
 
 @pytest.mark.parametrize("what", ["commands", "facts"])
 @story
-async def test_a_read_of_long_records_ends_where_it_has_enough(
+async def test_a_read_of_large_records_stops_at_the_byte_limit(
     topics: Topics, what: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever reads a log from its start needs room for a page, not for the log; what follows comes with the next."""
@@ -296,7 +296,7 @@ async def test_a_read_of_long_records_ends_where_it_has_enough(
 
 
 @story
-async def test_facts_come_back_to_the_byte_in_order_and_below_the_end(topics: Topics) -> None:
+async def test_facts_are_read_back_unchanged_in_order_and_below_the_end_offset(topics: Topics) -> None:
     """`commit` returns the offset behind the last, which is `end` from then on."""
     log = await topics.open()
     await log.take(0)
@@ -316,7 +316,7 @@ async def test_facts_come_back_to_the_byte_in_order_and_below_the_end(topics: To
 
 
 @story
-async def test_a_read_of_facts_begins_at_its_offset_and_ends_at_its_limit(topics: Topics) -> None:
+async def test_reading_facts_respects_the_offset_and_limit(topics: Topics) -> None:
     """Holes and all, every page size reads the same records once."""
     log = await topics.open()
     await log.take(0)
@@ -330,7 +330,7 @@ async def test_a_read_of_facts_begins_at_its_offset_and_ends_at_its_limit(topics
 
 
 @story
-async def test_guarantee_7_a_tombstone_leaves_a_null_record_and_takes_every_earlier_value(topics: Topics) -> None:
+async def test_guarantee_7_a_tombstone_removes_every_earlier_value_and_leaves_a_null_record(topics: Topics) -> None:
     """Once the log's cleaner has run, nothing else remains under the key; other facts keep offset and bytes."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
@@ -378,7 +378,7 @@ async def test_compaction_keeps_only_the_newest_control_record(topics: Topics) -
 
 
 @story
-async def test_without_control_no_control_record_is_written(topics: Topics) -> None:
+async def test_no_control_record_is_written_unless_requested(topics: Topics) -> None:
     """Facts say themselves how far commands are decided."""
     log = await topics.open()
     await log.take(0)
@@ -390,7 +390,7 @@ async def test_without_control_no_control_record_is_written(topics: Topics) -> N
 
 
 @story
-async def test_an_outcome_is_found_by_its_command_and_the_newest_counts(topics: Topics) -> None:
+async def test_looking_up_a_command_returns_its_newest_outcome(topics: Topics) -> None:
     """A repeat under the same id overrides; an unknown command has none."""
     log = await topics.open()
     await log.take(0)
@@ -559,7 +559,7 @@ def test_partitions_are_independent() -> None:
 
 
 @story
-async def test_guarantee_9_a_file_opened_again_has_everything(tmp_path: Path) -> None:
+async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) -> None:
     """Commands, facts, outcomes, ends and times outlive their process; the clock may have been set back meanwhile."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
@@ -580,7 +580,7 @@ async def test_guarantee_9_a_file_opened_again_has_everything(tmp_path: Path) ->
 
 
 @story
-async def test_guarantee_1_offsets_are_not_given_again_when_the_last_rows_have_gone(tmp_path: Path) -> None:
+async def test_guarantee_1_offsets_are_not_reused_after_the_last_rows_are_deleted(tmp_path: Path) -> None:
     """A control record that was replaced, a fact erased at the end: the next record still lies above."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -619,7 +619,7 @@ async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, mon
 
 
 @story
-async def test_a_stream_is_found_whole_by_its_name_or_by_its_id(tmp_path: Path) -> None:
+async def test_a_stream_is_found_by_its_name_or_its_id(tmp_path: Path) -> None:
     """`log show ID` needs no tenant; an id that is the end of another's does not match."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -637,7 +637,7 @@ SECRETS = (b"tiny-secret", b"large-secret " * 40_000)
 
 @pytest.mark.parametrize("secret", SECRETS, ids=["on one page", "on many pages"])
 @story
-async def test_guarantee_7_what_was_erased_is_in_no_file_of_the_folder(tmp_path: Path, secret: bytes) -> None:
+async def test_guarantee_7_erased_data_is_removed_from_every_file_in_the_folder(tmp_path: Path, secret: bytes) -> None:
     """After the erasing commit and `scrub`, with the file still open: not in free pages, not in the write-ahead log."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     reader = SqliteLog(tmp_path / "m.db", Clock())
@@ -710,7 +710,7 @@ def occurrences(folder: Path, text: bytes) -> list[str]:
 
 
 @story
-async def test_guarantee_9_retention_keeps_the_newest_command_and_no_old_outcome(tmp_path: Path) -> None:
+async def test_guarantee_9_retention_keeps_the_newest_command_and_drops_old_outcomes(tmp_path: Path) -> None:
     """However old: the position of a quiet log is checked against it."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
@@ -725,7 +725,7 @@ async def test_guarantee_9_retention_keeps_the_newest_command_and_no_old_outcome
 
 
 @story
-async def test_retention_cost_does_not_grow_with_the_commands_that_stay(tmp_path: Path) -> None:
+async def test_retention_cost_does_not_grow_with_the_number_of_retained_commands(tmp_path: Path) -> None:
     """Every write waits for it: where nothing is due, the first command and the first outcome are all that is read."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)

@@ -79,7 +79,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[RedisServer]:
     one.remove()
 
 
-def test_guarantee_7_dropped_bytes_leave_the_files(server: RedisServer) -> None:
+def test_guarantee_7_dropped_bytes_are_removed_from_the_files(server: RedisServer) -> None:
     """Of the append-only file and of the snapshot; what stays is still there after a restart."""
 
     async def story(held: Held) -> None:
@@ -99,7 +99,7 @@ def test_guarantee_7_dropped_bytes_leave_the_files(server: RedisServer) -> None:
     run(server, story)
 
 
-def test_guarantee_7_a_snapshot_from_before_the_last_start_is_written_anew(server: RedisServer) -> None:
+def test_guarantee_7_a_snapshot_from_before_the_last_start_is_rewritten(server: RedisServer) -> None:
     """A backup by BGSAVE or a new replica has left it, and the server that runs now knows nothing of it."""
 
     async def story(held: Held) -> None:

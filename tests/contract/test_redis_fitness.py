@@ -43,7 +43,7 @@ def told(server: RedisServer, story: Callable[[RedisStore], Awaitable[None]]) ->
     asyncio.run(whole())
 
 
-def test_a_redis_that_may_evict_is_refused_until_it_does_not(server: RedisServer) -> None:
+def test_a_redis_that_may_evict_is_rejected_until_its_policy_is_fixed(server: RedisServer) -> None:
     """By reads, writes and whoever asks whether it is ready, at the start; and the remedy helps at once."""
     server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
 
@@ -58,7 +58,7 @@ def test_a_redis_that_may_evict_is_refused_until_it_does_not(server: RedisServer
     told(server, story)
 
 
-def test_a_setting_that_changes_while_all_runs_is_noticed(server: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_setting_changed_at_runtime_is_detected(server: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Within a minute: here, at once."""
     monkeypatch.setattr(fitness.FitnessCheck.__init__, "__defaults__", (0.0,))
 
@@ -83,7 +83,7 @@ def test_eviction_policies_that_spare_our_keys_are_accepted(server: RedisServer)
         told(server, story)
 
 
-def test_a_missing_row_raises_and_names_the_rebuild(server: RedisServer) -> None:
+def test_a_missing_row_raises_an_error_that_suggests_a_rebuild(server: RedisServer) -> None:
     """Lists, filtered ones and counts say so, and what brings it back."""
 
     async def story(store: RedisStore) -> None:

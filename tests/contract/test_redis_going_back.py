@@ -38,7 +38,7 @@ def start_redis(request, monkeypatch):
 
 
 @pytest.mark.parametrize("loss", ["dump", "failover", "demotion", "flush", "dump without INFO"])
-def test_guarantee_5_views_that_went_back_are_refused(loss, start_redis, tmp_path):
+def test_guarantee_5_rolled_back_views_are_rejected(loss, start_redis, tmp_path):
     port = free_port()
     server = start_redis(
         "--repl-diskless-sync-delay", "0", *(["--rename-command", "INFO", ""] if "INFO" in loss else []), port=port

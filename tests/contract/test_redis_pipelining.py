@@ -62,7 +62,7 @@ async def test_an_unknown_script_leaves_no_reply_for_the_next_read(server):
 
 @pytest.mark.parametrize("passes", [1, 2])
 @story
-async def test_a_cancelled_read_fails_no_other(server, passes):
+async def test_a_cancelled_read_does_not_fail_the_others(server, passes):
     async with open_store(server) as (_, store):
         sender, *others = [asyncio.create_task(store.rows(0, [key])) for key in "012"]
         for _ in range(passes):

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.contract
 
 
 @pytest.mark.parametrize("name", MODULES)
-def test_a_shared_rule_reaches_the_model_and_its_undo_the_answer(name, tmp_path, monkeypatch):
+def test_a_shared_rule_reaches_the_model_and_undoing_it_withdraws_the_answer(name, tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("LANGSMITH_TRACING", "false")
     module, script = import_module(f"tests.support.turn_drivers.{name}"), Script()
@@ -41,7 +41,7 @@ def test_a_shared_rule_reaches_the_model_and_its_undo_the_answer(name, tmp_path,
         ]
 
 
-def test_the_context_of_mcp_has_a_shared_rule_that_its_tools_cannot_change(tmp_path):
+def test_the_mcp_context_includes_a_shared_rule_that_its_tools_cannot_change(tmp_path):
     with open_app(tmp_path, shared=True) as app:
         program = app.connect("acme")
         rule = expect(program("POST", "/memories", {"text": "Fenwick books hotel rooms.", "user": SHARED}))

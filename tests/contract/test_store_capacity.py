@@ -66,7 +66,7 @@ def test_a_store_counts_as_full_before_redis_refuses_a_write(start):
 @pytest.mark.parametrize(
     ("kind", "settings"), [(RedisServer, ()), (RedisServer, ("--maxmemory", "1")), (KvrocksServer, ())]
 )
-def test_a_stalled_projector_makes_the_store_count_as_wholly_used(start, kind, settings):
+def test_a_stalled_projector_makes_the_store_count_as_full(start, kind, settings):
     server = start(*settings, kind=kind)
     ask(server.url, StoreCapacity.mark_stall)
 
@@ -80,7 +80,7 @@ def test_a_stalled_projector_makes_the_store_count_as_wholly_used(start, kind, s
     assert "stalled" not in ask(server.url, StoreCapacity.explain_full)
 
 
-def test_a_redis_without_any_memory_left_names_the_remedy(start):
+def test_an_out_of_memory_error_from_redis_suggests_the_remedy(start):
     server = start("--maxmemory", "1")
 
     async def write():
@@ -92,7 +92,7 @@ def test_a_redis_without_any_memory_left_names_the_remedy(start):
     asyncio.run(write())
 
 
-def test_without_a_limit_the_machines_memory_counts(start):
+def test_without_maxmemory_the_limit_is_the_machines_memory(start):
     server = start()
     with Redis.from_url(server.url) as client:
         assert ask(server.url, StoreCapacity.measure).limit == client.info("memory")["total_system_memory"]
@@ -104,7 +104,7 @@ def test_a_server_that_refuses_info_is_never_full(start):
     assert ask(server.url, StoreCapacity.explain_full) == ""
 
 
-def test_the_last_measurement_stands_while_the_server_hangs(start, monkeypatch):
+def test_the_last_measurement_is_used_while_the_server_hangs(start, monkeypatch):
     server = start("--maxmemory", "20mb")
 
     async def measure_twice(capacity):
@@ -181,7 +181,7 @@ def test_kvrocks_is_limited_by_half_of_the_disk_that_it_can_use(start):
 
 
 @pytest.mark.parametrize(("limit", "is_cached"), [("4gb", True), ("1gb", False)])
-def test_only_ample_room_is_cached_for_long(start, monkeypatch, limit, is_cached):
+def test_a_measurement_is_cached_for_long_only_if_there_is_ample_room(start, monkeypatch, limit, is_cached):
     monkeypatch.setattr(capacity_module, "_AMPLE_CACHE_SECONDS", 60)
     server = start("--maxmemory", limit)
 

@@ -145,7 +145,7 @@ async def _heard(reader: asyncio.StreamReader, last: str) -> Any:
 
 
 @story
-async def test_a_server_in_cluster_mode_takes_every_call() -> None:
+async def test_every_call_works_in_cluster_mode() -> None:
     """It refuses calls over several slots by itself, those inside scripts too."""
     port = find_cluster_port()
     server = RedisServer("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", port=port)
@@ -328,7 +328,7 @@ async def test_a_key_is_followed_from_node_to_node() -> None:
 
 
 @story
-async def test_guarantee_6_of_two_projectors_on_one_partition_each_batch_is_applied_by_one(corner: Corner) -> None:
+async def test_guarantee_6_competing_projectors_apply_each_batch_exactly_once(corner: Corner) -> None:
     """Whoever loses a race is told `duplicate`; nobody skips, nobody doubles."""
     stores = [corner.store() for _ in range(3)]
 
@@ -362,7 +362,9 @@ class Late(Link):
 
 
 @story
-async def test_guarantee_5_discarded_views_are_refused_at_once_and_removed_before_new_ones(corner: Corner) -> None:
+async def test_guarantee_5_discarded_views_are_rejected_at_once_and_removed_before_new_ones_are_written(
+    corner: Corner,
+) -> None:
     """Whoever removed them too, and was late, takes nothing of the new ones; other partitions stay."""
     store, reader, wire = corner.store(), corner.store(), corner.wire()
     for p in (0, 1):
@@ -455,7 +457,7 @@ async def test_an_empty_row_exists(corner: Corner) -> None:
 
 
 @story
-async def test_guarantee_2_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> None:
+async def test_guarantee_2_a_batch_larger_than_any_buffer_is_still_atomic(corner: Corner) -> None:
     """3,000 rows, some of a megabyte: applied whole, read in steps, counted exactly."""
     store = corner.store()
     big = "long \n" * 170_000
@@ -508,7 +510,7 @@ def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server:
 
 
 @story
-async def test_guarantee_6_an_idle_projector_notices_a_store_that_went_back(corner: Corner) -> None:
+async def test_guarantee_6_an_idle_projector_notices_a_rolled_back_store(corner: Corner) -> None:
     history = await Told(1).more(60)
     p = max(range(4), key=lambda n: len(history.log._partitions[n].facts))
     store = corner.store()

@@ -69,7 +69,7 @@ def run(opened: Opened, work: Callable[[Usage], Awaitable[T]]) -> T:
     return asyncio.run(whole())
 
 
-def test_records_survive_reopening_and_the_newest_of_a_key_wins(opened: Opened) -> None:
+def test_records_survive_reopening_and_the_newest_record_per_key_wins(opened: Opened) -> None:
     """Under one key; in the order of time, also after the log was opened anew."""
     first, second = used(1), used(2, UsageScope(), calls=2)
     second = replace(second, queries=("what does Ann like ☕",))
@@ -176,7 +176,7 @@ def test_an_interrupted_redaction_loses_no_record(opened: Opened) -> None:
     assert [drop_queries(record) for record in left] == [used(n) for n in range(120)]
 
 
-def test_the_last_use_of_a_credential_stays(opened: Opened) -> None:
+def test_the_last_use_of_a_credential_is_kept(opened: Opened) -> None:
     """One entry for each, the newest; beside the records and not among them, and no erasure takes it."""
     uses = [LastUse("acme", "token/a", NOON), LastUse("acme", "client/é", NOON), LastUse("bolt", "token/a", NOON)]
 
@@ -205,7 +205,7 @@ def test_removed_records_leave_no_byte_in_the_embedded_file(tmp_path: Path) -> N
     assert name.encode() not in left
 
 
-def test_what_one_owner_or_session_has_is_found_without_reading_the_tenants_records(tmp_path: Path) -> None:
+def test_records_of_one_owner_or_session_are_found_without_scanning_the_tenant(tmp_path: Path) -> None:
     """An erasure removes it while users wait for the log's thread: the index of its owner or stream is asked."""
     file, asked = tmp_path / "mnemolog.db", list[str]()
     session = UsageFilter("acme", stream=f"session/{SESSION}", before=NOON)

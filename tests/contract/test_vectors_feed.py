@@ -79,7 +79,7 @@ def test_a_backlog_is_counted_in_full_but_only_its_head_is_in_memory(tell, monke
     tell(story)
 
 
-def test_a_backlog_delays_no_memory_no_erasure_and_no_user_who_searches(tell, monkeypatch):
+def test_a_backlog_does_not_delay_memories_erasures_or_searching_users(tell, monkeypatch):
     async def story(site):
         monkeypatch.setattr(ModelThread, "run_when_idle", lambda *_: asyncio.Future())
         await add_history(site, 150, invoker="bob")
@@ -155,7 +155,7 @@ def test_an_upgrade_begins_at_the_end_of_the_log_and_a_lost_collection_at_its_st
     tell(story)
 
 
-def test_what_a_search_had_embedded_is_not_embedded_again(tell):
+def test_messages_embedded_for_a_search_are_not_embedded_again(tell):
     async def story(site):
         await site.say("green tea")
         await site.say("black coffee", invoker="bob")
@@ -169,7 +169,7 @@ def test_what_a_search_had_embedded_is_not_embedded_again(tell):
     tell(story, qdrant_messages="searched")
 
 
-def test_neither_a_checkpoint_of_another_log_nor_a_text_that_fails_stops_the_feed(tell):
+def test_the_feed_survives_a_foreign_checkpoint_and_a_text_that_fails_to_embed(tell):
     async def story(site):
         index = QdrantVectors(site.client, describe_collection(site.settings, site.worker_model))
         await index.prepare()

@@ -60,7 +60,7 @@ async def found(vectors: Vectors, scope: Scope = SCOPE) -> dict[str, int]:
 
 
 @told
-async def test_an_upsert_of_a_zombie_does_not_bring_back_what_another_has_removed(shared: qdrants.OwnLoop) -> None:
+async def test_a_zombies_upsert_does_not_restore_a_removed_point(shared: qdrants.OwnLoop) -> None:
     """The marker is in the collection: it stops whoever comes late, of any version, stored before or not."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [point(1)], [], 5)
@@ -72,7 +72,7 @@ async def test_an_upsert_of_a_zombie_does_not_bring_back_what_another_has_remove
 
 
 @told
-async def test_an_upsert_of_a_zombie_does_not_replace_a_newer_text(shared: qdrants.OwnLoop) -> None:
+async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants.OwnLoop) -> None:
     """Each write says which version it is newer than, and the server compares."""
     zombie, heir = another(shared), another(shared)
     await heir.apply(0, [point(1, version=4, seed=4), point(2, version=1)], [], 5)
@@ -83,7 +83,7 @@ async def test_an_upsert_of_a_zombie_does_not_replace_a_newer_text(shared: qdran
 
 
 @told
-async def test_a_checkpoint_moves_only_from_where_its_writer_saw_it(shared: qdrants.OwnLoop) -> None:
+async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(shared: qdrants.OwnLoop) -> None:
     """A zombie neither draws it back nor pushes it on; it finds out when it looks again."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [], [], 5)
@@ -98,7 +98,7 @@ async def test_a_checkpoint_moves_only_from_where_its_writer_saw_it(shared: qdra
 
 
 @told
-async def test_a_loss_is_not_hidden_by_a_batch_that_was_under_way(shared: qdrants.OwnLoop) -> None:
+async def test_an_in_flight_batch_does_not_hide_a_lost_collection(shared: qdrants.OwnLoop) -> None:
     """Lost, and made anew by another worker: the batch's checkpoint is not written, so its partition is refilled."""
     one, other = another(shared), another(shared)
     await one.apply(0, [point(1)], [], 5)
@@ -129,7 +129,7 @@ async def test_a_lost_collection_is_recreated_with_its_alias(shared: qdrants.Own
 
 
 @told
-async def test_a_collection_restored_from_an_older_state_says_how_far_it_had_come(shared: qdrants.OwnLoop) -> None:
+async def test_a_restored_collection_reports_its_older_checkpoint(shared: qdrants.OwnLoop) -> None:
     """Its checkpoint is as old as its points; a batch under way does not move it."""
     made = another(shared)
     await made.apply(0, [point(1)], [], 5)
@@ -143,7 +143,7 @@ async def test_a_collection_restored_from_an_older_state_says_how_far_it_had_com
 
 
 @told
-async def test_markers_go_after_an_hour(shared: qdrants.OwnLoop) -> None:
+async def test_removal_markers_expire_after_an_hour(shared: qdrants.OwnLoop) -> None:
     """By whoever writes, at the first batch and every ten minutes; until then they are no points."""
     now = 1_000_000.0
     made = another(shared, clock=lambda: now)
@@ -180,7 +180,7 @@ async def test_the_model_in_use_is_known_before_one_is_loaded(shared: qdrants.Ow
 
 
 @told
-async def test_a_model_is_the_same_under_every_path_to_its_folder(shared: qdrants.OwnLoop) -> None:
+async def test_a_model_is_recognised_regardless_of_its_path(shared: qdrants.OwnLoop) -> None:
     """A process that knows it by another path goes on with the collection that there is, and makes none."""
     one, other, changed = (
         Collection(shared.where.app, model, DIMENSION)
@@ -210,7 +210,7 @@ async def test_the_server_gets_no_owner_names_and_keeps_no_removed_vector(shared
     assert set(stored[identifier(2)].payload or {}) == {"tenant", "owner", "version"}
 
 
-def test_the_tenant_is_an_index_of_its_own() -> None:
+def test_the_tenant_has_its_own_payload_index() -> None:
     """On a server: `is_tenant`, which local mode does not have, keeps a tenant's points together."""
     made = qdrants.vectors("server", MODEL, DIMENSION)
     try:
@@ -268,7 +268,9 @@ async def test_an_unreachable_server_raises_unavailable() -> None:
     ],
 )
 @pytest.mark.filterwarnings("ignore:Api key is used with an insecure connection")
-def test_a_server_that_refuses_is_unavailable_and_says_why(status: int, says: object, must: str) -> None:
+def test_a_server_that_rejects_requests_raises_unavailable_with_the_reason(
+    status: int, says: object, must: str
+) -> None:
     """An old one is not written to: it would take a conditional write for an unconditional one."""
 
     @story

@@ -105,7 +105,7 @@ def test_the_batches_between_two_checks_do_not_hide_a_restored_shard(tell, shard
     tell(story)
 
 
-def test_workers_of_0_6_0_and_of_today_take_turns_with_a_checkpoint(tell):
+def test_workers_of_0_6_0_and_the_current_version_can_share_a_checkpoint(tell):
     async def story(site):
         index, first_id = open_index(site), str(make_checkpoint_id(0))
         await index.prepare()
@@ -188,7 +188,7 @@ def test_guarantee_7_a_full_qdrant_still_erases_and_catches_up_later(tell):
     tell(story)
 
 
-def test_a_server_keeps_each_point_in_the_shard_that_is_computed(monkeypatch):
+def test_the_server_stores_each_point_in_the_computed_shard(monkeypatch):
     async def story(site):
         ids = [uuid.UUID(int=number) for number in range(300)]
         await open_index(site).reserve(list(map(str, ids)))
