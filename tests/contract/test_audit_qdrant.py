@@ -1,4 +1,4 @@
-"""An audit of the vectors on a Qdrant server: no false alarm, and each single change of a point is found."""
+"""Auditing vectors on a Qdrant server finds every changed point and raises no false alarms."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ EMBEDDER = HashingEmbedder()
 
 @pytest.fixture(params=["local", "front", "server"])
 def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
-    """Give a deployment's collection that does not exist yet, and a client of it."""
+    """Yield a client for a collection that does not exist yet."""
     made = qdrants.vectors(request.param, EMBEDDER.model, EMBEDDER.dimension)
     yield made
     asyncio.run(made.close())
 
 
 class Remembered:
-    """A collection that is filled with what random clients say, and what should be in it."""
+    """A collection filled by random clients, and its expected contents."""
 
     def __init__(self, shared: qdrants.OwnLoop) -> None:
         self.told, store = Told(41, 1), MemoryStore()
@@ -54,7 +54,7 @@ class Remembered:
         self._indexer = Indexer(self.told.log, store, shared.inner, EMBEDDER)
 
     async def more(self, rounds: int) -> dict[int, Memories]:
-        """Let the clients go on; return what should be in the collection then."""
+        """Run more rounds of commands, and return the expected contents."""
         await self.told.more(rounds)
         while await self._projector.step():
             pass
@@ -66,21 +66,21 @@ class Remembered:
         return {0: memories(folded)}
 
     async def embed_messages(self, wanted: dict[int, Memories]) -> None:
-        """Have each of these messages embedded, as if its owner were searched."""
+        """Embed these messages, as a search of their owners would."""
         for identifier, scope in wanted[0].messages.items():
             await self._messages.request(EmbeddingRequest(0, scope.tenant, identifier, 1), {})
             await self._messages.wait(scope, 60)
 
 
 async def put(client: AsyncQdrantClient, name: str, point: StoredPoint) -> None:
-    """Write a point as it is said."""
+    """Write a point directly to the collection."""
     said = {TENANT: point.tenant, OWNER: point.owner, VERSION: point.version}
     struct = models.PointStruct(id=point.id, vector=list(point.vector), payload=said)
     await client.upsert(name, [struct], wait=True)
 
 
 async def unnoticed(shared: qdrants.OwnLoop) -> list[str]:
-    """Make single changes, each taken back afterwards; return those that are not found."""
+    """Make and revert one change at a time, and return the changes that the audit missed."""
     remembered, dump, name = Remembered(shared), QdrantDump(shared.client, shared.where.app), shared.where.name
     wanted = await remembered.more(1_000)
 
@@ -118,12 +118,12 @@ async def unnoticed(shared: qdrants.OwnLoop) -> list[str]:
 
 
 def test_the_audit_finds_every_changed_vector(shared: qdrants.OwnLoop) -> None:
-    """One that is missing, left over, of another version, owner, tenant or text; nothing where nothing changed."""
+    """The changes are missing or extra points, and a wrong version, owner, tenant or text."""
     assert shared.run(unnoticed(shared)) == []
 
 
 def test_guarantee_7_collections_left_by_migrations_are_inspected_and_can_be_dropped(shared: qdrants.OwnLoop) -> None:
-    """Nobody follows erasures in a collection that no worker fills; one of another deployment is not touched."""
+    """No worker applies erasures to an abandoned collection. Other deployments' collections are left alone."""
 
     async def left() -> None:
         app, point = shared.where.app, Point(str(uuid.UUID(int=1)), 0, Scope("acme", "bot", "ann"), [1.0, 0.0])
@@ -143,7 +143,7 @@ def test_guarantee_7_collections_left_by_migrations_are_inspected_and_can_be_dro
 
 
 def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnLoop) -> None:
-    """Memories that are added, changed and erased after the log was folded, and before the index is looked at."""
+    """The memories change after the log is folded and before the index is read."""
 
     async def differences() -> list[str]:
         remembered, found = Remembered(shared), Differences()
@@ -157,7 +157,7 @@ def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnL
 
 
 def test_guarantee_7_message_points_are_erased_with_their_messages_and_audited(shared) -> None:
-    """Those that come after the fold are no difference. One of another owner is, and so is one that has stayed."""
+    """Points added after the fold are not reported, but a wrong owner or a leftover point is."""
 
     async def story() -> None:
         remembered, dump = Remembered(shared), QdrantDump(shared.client, shared.where.app)

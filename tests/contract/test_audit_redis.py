@@ -1,4 +1,4 @@
-"""An audit of the views in Redis: no false alarm, also beside a projector at work; each single change is found."""
+"""Auditing the views in Redis finds every change and raises no false alarms, even while a projector runs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PARTITIONS = 2
 
 @pytest.fixture(params=SHARED)
 def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
-    """Give a corner of the shared server, cleared afterwards."""
+    """Yield a namespace on the shared server, and clear it afterwards."""
     one = Corner(SHARED[request.param]())
     yield one
     asyncio.run(one.clear())
@@ -43,7 +43,7 @@ async def differences(told: Told, dump: RedisDump) -> Differences:
 
 
 async def changed(ask: Any, corner: Corner, dice: random.Random) -> tuple[str, bytes, bytes]:
-    """Change one thing; return what was done, to which key, and what that held before."""
+    """Make one change, and return its description, the key and the previous value."""
     (keys,) = await ask(("KEYS", f"{corner.app}:*"))
     key = dice.choice(sorted(key for key in keys if not key.endswith((b":at", b":command"))))
     (before,) = await ask(("DUMP", key))
@@ -94,12 +94,12 @@ async def _tampered(corner: Corner) -> list[str]:
 
 
 def test_the_audit_finds_every_change_in_redis(corner: Corner) -> None:
-    """A row or an index that is gone, a field, a place or a member that is another; nothing where nothing changed."""
+    """The changes are a missing row or index, and a wrong field, position or member."""
     assert asyncio.run(_tampered(corner)) == []
 
 
 def test_a_running_projector_causes_no_reported_difference(corner: Corner) -> None:
-    """What changes while it is read is read again, where the checkpoint stood still."""
+    """Data that changes during a read is read again once the checkpoint is stable."""
 
     async def told() -> None:
         past = await Told(32, PARTITIONS).more(60)

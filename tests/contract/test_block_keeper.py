@@ -1,4 +1,4 @@
-"""On Redis, a keeper makes the blocks of words that a queue asks for, and readers store none."""
+"""On Redis, the keeper builds the queued word blocks, and readers never store any."""
 
 import asyncio
 import random
@@ -51,7 +51,7 @@ class Views:
         assert await self.store.apply(partition, 0, ops, Checkpoint(self._offset, START)) == "applied"
 
     async def add(self, index, rows, partition=0, *, at_once=False, **fields):
-        """Add rows, each with a score of its own unless they come `at_once`; return their keys."""
+        """Add rows and return their keys. The scores are distinct unless `at_once` is set."""
         numbers = range(self._number, self._number + rows)
         self._number += rows
         ops = []
@@ -297,7 +297,7 @@ def test_redis_is_not_asked_about_an_idle_or_a_suspended_partition(runner, views
 
 @pytest.mark.parametrize("seed", range(3))
 def test_after_random_changes_few_rows_remain_outside_blocks(runner, views, seed):
-    """The keeper runs meanwhile. A dictionary tells which rows there must be."""
+    """The keeper runs concurrently, and a dictionary tracks the expected rows."""
     chance = random.Random(seed)
 
     async def scenario():

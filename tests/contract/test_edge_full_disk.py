@@ -1,4 +1,4 @@
-"""A disk that is nearly full ends neither the index nor the process that has it open: the engine is not asked."""
+"""A nearly full disk does not crash the index or its process, because writes never reach the engine."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.contract
 
 
 def test_a_full_disk_blocks_writes_until_there_is_room_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """New vectors, erasures and what pushes them out wait, and searches see what was there; no opening is tried."""
+    """Writes, erasures and scrubs wait, while searches still see the existing data."""
     made = reopened(tmp_path)
     apply(made, [point(1), point(2)])
     apply(made, gone=[identifier(1)], checkpoint=2)

@@ -1,4 +1,4 @@
-"""Every entrance takes and rejects the same events, also as the official SDKs of CloudEvents write them."""
+"""Every entry point accepts and rejects the same events, including those from the official CloudEvents SDKs."""
 
 import asyncio
 import base64

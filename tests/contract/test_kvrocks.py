@@ -1,4 +1,4 @@
-"""What the store must do differently on Kvrocks to keep its guarantees, judged by a real server and its files."""
+"""Kvrocks-specific behaviour of the store, checked against a real server and its files."""
 
 import asyncio
 import logging
@@ -28,7 +28,7 @@ TEXT, NAME = "a-text-to-forget", "a-name-to-forget"
 
 
 class Views:
-    """A server of the test's own, with a projector's clients."""
+    """A private server with a projector's clients."""
 
     def __init__(self, runner, settings):
         self.run = runner.run

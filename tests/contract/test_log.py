@@ -1,4 +1,4 @@
-"""The contract of the port `Log`, run against every adapter; what only the embedded file promises stands last."""
+"""The `Log` contract, run against every adapter. Tests specific to the embedded file come last."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Clock:
 
 @dataclass
 class Topics:
-    """An adapter under test: `open` is one process's hold on the topics; `compact` does what its cleaner would."""
+    """An adapter under test. `open` returns one process's handle, and `compact` simulates the log cleaner."""
 
     clock: Clock
     open: Callable[[], Awaitable[Any]]
@@ -69,27 +69,27 @@ class Topics:
         if not self.remote:
             found: OutcomeRecord | None = await log.outcome(0, command)
             return found
-        for _ in range(3):  # what another hold has committed comes a little later
+        for _ in range(3):  # another handle's commit becomes visible after a delay
             newest: list[OutcomeRecord] = [o for _, o in await log.outcomes(0, 0, 1_000) if o.key == command]
             if newest:
                 return newest[-1]
         return None
 
     async def ends(self, log: Any, end: int) -> bool:
-        """Tell whether facts end where a commit said, markers aside; wait for them if another hold committed it."""
+        """Return whether the facts end at `end`, ignoring markers. Wait if another handle committed them."""
         while (told := await log.end(0)) < end:
             assert self.remote
         return bool(told == end or (self.remote and told == end + 1))
 
     def needs(self, *, here: str) -> None:
-        """Skip what is not done by this adapter itself."""
+        """Skip the test if this behaviour is up to the broker."""
         if self.remote:
             pytest.skip(here)
 
 
 @pytest.fixture(params=["memory", "memory with holes", "sqlite", "kafka"])
 def topics(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Topics]:
-    """Give empty topics of each adapter."""
+    """Yield empty topics for each adapter."""
     clock = Clock()
     if request.param == "kafka":
         yield _kafka(clock, request.getfixturevalue("kafka"))
@@ -145,7 +145,7 @@ def _kafka(clock: Clock, kafka: Kafka) -> Topics:
 
 
 def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine on a loop of its own."""
+    """Run an async test in its own event loop."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -162,18 +162,18 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def command(identifier: str, value: bytes = b"{}") -> CommandRecord:
-    """Return a command before it is appended."""
+    """Return a command record to append."""
     return CommandRecord("7", {"ce_id": identifier, "tenant": "acmé\n"}, value)
 
 
 def fact(version: int, value: bytes | None = None, stream: str = STREAM) -> FactRecord:
-    """Return a fact of a stream, which says its version."""
+    """Return a fact record with the given stream and version."""
     headers = {"stream": stream, "version": str(version), "actor": "ünï\u2028"}
     return FactRecord(f"{stream}@{version}", headers, f"value {version}".encode() if value is None else value)
 
 
 def transaction(at: int = 1, **fields: Any) -> Transaction:
-    """Return what a batch leaves behind that ends before command `at`; control records only if asked for."""
+    """Return the transaction of a batch that ends before command `at`. Control records are off by default."""
     said: dict[str, Any] = {"position": Position(0, at), "last": f"c{at - 1}", "control": False, **fields}
     return Transaction(**said)
 
@@ -190,7 +190,7 @@ async def everything(log: Log, page: int = 1_000) -> list[FactRecord]:
 
 
 def rising(offsets: Sequence[int]) -> bool:
-    """Tell whether each number is above the one before."""
+    """Return whether the numbers are strictly increasing."""
     return all(a < b for a, b in itertools.pairwise(offsets))
 
 
@@ -199,7 +199,6 @@ def rising(offsets: Sequence[int]) -> bool:
 
 @story
 async def test_commands_are_read_back_unchanged_and_in_order_at_increasing_offsets(topics: Topics) -> None:
-    """Key, headers and value survive to the byte, and `append` has told the offsets."""
     log = await topics.open()
     said = [command("a", b"\x00\xff"), command("b", "ä".encode()), command("c")]
     offsets = [*await log.append(0, said[:2]), *await log.append(0, said[2:])]
@@ -214,7 +213,7 @@ async def test_commands_are_read_back_unchanged_and_in_order_at_increasing_offse
 
 @story
 async def test_reading_commands_respects_the_offset_and_limit(topics: Topics) -> None:
-    """From the middle, from a hole, from behind the end; none is left out or comes twice."""
+    """A read may start in the middle, in a gap or past the end."""
     log = await topics.open()
     offsets = [at for n in range(7) for at in await log.append(0, [command(f"c{n}")])]
     for start in range(offsets[-1] + 3):
@@ -225,7 +224,6 @@ async def test_reading_commands_respects_the_offset_and_limit(topics: Topics) ->
 
 @story
 async def test_bounds_are_the_first_retained_offset_and_the_next_offset(topics: Topics) -> None:
-    """An empty topic starts where it ends; what comes next lies above all that is there, and where the next lands."""
     log = await topics.open()
     assert await log.bounds(0) == (0, 0)
     (last,) = (await log.append(0, [command("a"), command("b")]))[1:]
@@ -237,7 +235,7 @@ async def test_bounds_are_the_first_retained_offset_and_the_next_offset(topics: 
 
 @story
 async def test_commands_that_retention_removes_raise_the_lower_bound(topics: Topics) -> None:
-    """Their offsets are never given again, and the newest command stays to be compared with."""
+    """Offsets are never reused, and the newest command is kept for comparison."""
     assert topics.expire is not None
     log = await topics.open()
     offsets = []
@@ -254,7 +252,6 @@ async def test_commands_that_retention_removes_raise_the_lower_bound(topics: Top
 
 @story
 async def test_timestamps_strictly_increase_even_if_the_clock_stops_or_goes_back(topics: Topics) -> None:
-    """Within a batch, between batches, with a clock that stands still or is set back."""
     topics.needs(here="a broker stamps times in whole milliseconds, and decide makes them rise")
     log = await topics.open()
     for step in (0, 0, -5_000_000, 17, -1, 1_000_000):
@@ -273,7 +270,7 @@ async def test_timestamps_strictly_increase_even_if_the_clock_stops_or_goes_back
 async def test_a_read_of_large_records_stops_at_the_byte_limit(
     topics: Topics, what: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever reads a log from its start needs room for a page, not for the log; what follows comes with the next."""
+    """A reader needs memory for one page, not for the whole log."""
     monkeypatch.setattr("mnemolog.domain.values.records.READ_BYTES", MIB)
     log, values = await topics.open(), [bytes([n]) * 300_000 for n in range(12)]
     if what == "commands":
@@ -297,7 +294,6 @@ async def test_a_read_of_large_records_stops_at_the_byte_limit(
 
 @story
 async def test_facts_are_read_back_unchanged_in_order_and_below_the_end_offset(topics: Topics) -> None:
-    """`commit` returns the offset behind the last, which is `end` from then on."""
     log = await topics.open()
     await log.take(0)
     assert await log.end(0) == 0
@@ -317,7 +313,6 @@ async def test_facts_are_read_back_unchanged_in_order_and_below_the_end_offset(t
 
 @story
 async def test_reading_facts_respects_the_offset_and_limit(topics: Topics) -> None:
-    """Holes and all, every page size reads the same records once."""
     log = await topics.open()
     await log.take(0)
     for n in range(9):
@@ -331,7 +326,7 @@ async def test_reading_facts_respects_the_offset_and_limit(topics: Topics) -> No
 
 @story
 async def test_guarantee_7_a_tombstone_removes_every_earlier_value_and_leaves_a_null_record(topics: Topics) -> None:
-    """Once the log's cleaner has run, nothing else remains under the key; other facts keep offset and bytes."""
+    """After compaction, other facts keep their offsets and bytes."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
     await log.take(0)
@@ -350,7 +345,7 @@ async def test_guarantee_7_a_tombstone_removes_every_earlier_value_and_leaves_a_
 
 @story
 async def test_guarantee_7_a_fact_and_its_tombstone_may_come_in_one_transaction(topics: Topics) -> None:
-    """What one batch brings and takes away again is gone: the null record comes after the fact."""
+    """The null record is written after the fact."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
     await log.take(0)
@@ -361,7 +356,6 @@ async def test_guarantee_7_a_fact_and_its_tombstone_may_come_in_one_transaction(
 
 @story
 async def test_compaction_keeps_only_the_newest_control_record(topics: Topics) -> None:
-    """It says position and command, stands under its own key, and once cleaned is there once, behind all facts."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
     await log.take(0)
@@ -379,7 +373,7 @@ async def test_compaction_keeps_only_the_newest_control_record(topics: Topics) -
 
 @story
 async def test_no_control_record_is_written_unless_requested(topics: Topics) -> None:
-    """Facts say themselves how far commands are decided."""
+    """The facts themselves record which commands have been decided."""
     log = await topics.open()
     await log.take(0)
     await log.commit(0, transaction(1, facts=(fact(0),)))
@@ -391,7 +385,6 @@ async def test_no_control_record_is_written_unless_requested(topics: Topics) -> 
 
 @story
 async def test_looking_up_a_command_returns_its_newest_outcome(topics: Topics) -> None:
-    """A repeat under the same id overrides; an unknown command has none."""
     log = await topics.open()
     await log.take(0)
     first = (OutcomeRecord("a", b"1"), OutcomeRecord("b", b"2"), OutcomeRecord("a", b"3"))
@@ -405,7 +398,7 @@ async def test_looking_up_a_command_returns_its_newest_outcome(topics: Topics) -
 
 @story
 async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topics) -> None:
-    """Offset, headers and time stay, so that positions can still be compared; other commands stay whole."""
+    """The offset, headers and time remain, so positions can still be compared."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
     await log.take(0)
@@ -422,7 +415,7 @@ async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(
 
 @story
 async def test_guarantee_2_a_command_not_yet_decided_is_not_forgotten(topics: Topics) -> None:
-    """A repeat that waits behind the erasure of its first acceptance is still to be answered."""
+    """A retry that is queued behind the erasure of the original still needs an answer."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
     await log.take(0)
@@ -434,7 +427,6 @@ async def test_guarantee_2_a_command_not_yet_decided_is_not_forgotten(topics: To
 
 @story
 async def test_a_transaction_with_duplicate_dead_letters_commits(topics: Topics) -> None:
-    """A transaction with dead letters, the same one even twice, commits like any other."""
     log = await topics.open()
     await log.take(0)
     letters = (DeadLetter("memory.commands@0@0:0", "unreadable"),)
@@ -447,7 +439,7 @@ async def test_a_transaction_with_duplicate_dead_letters_commits(topics: Topics)
 
 
 class _Fault(DeadLetter):
-    """A record that a disk refuses: reading it fails."""
+    """A record that raises when read, to simulate a disk error."""
 
     def __getattribute__(self, name: str) -> Any:
         if name in {"key", "reason"}:
@@ -458,7 +450,7 @@ class _Fault(DeadLetter):
 
 @story
 async def test_guarantee_2_a_commit_that_fails_in_the_middle_leaves_nothing(topics: Topics) -> None:
-    """No fact, outcome, null record, control record or forgotten command; and the same hold commits the next one."""
+    """The same handle can still commit the next transaction."""
     log = await topics.open()
     await log.take(0)
     await log.append(0, [command("a", b"secret")])
@@ -485,7 +477,7 @@ async def test_guarantee_2_a_commit_that_fails_in_the_middle_leaves_nothing(topi
 
 @story
 async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
-    """Who took the partition before somebody else did cannot commit, not even an empty transaction."""
+    """The previous owner of a partition cannot commit even an empty transaction."""
     old, new = await topics.open(), await topics.open()
     await old.take(0)
     await old.append(0, [command("a", b"kept")])
@@ -507,7 +499,7 @@ async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics
     assert [r.value for r in await new.commands(0, 0, 9)] == [b"kept"]
     assert await topics.outcome(new, "a") is None
     await new.commit(0, transaction(2, facts=(fact(1),)))
-    await old.take(0)  # back in office, by the front door
+    await old.take(0)  # take the partition back
     await old.commit(0, transaction(3, facts=(fact(2),)))
     with pytest.raises(Fenced):
         await new.commit(0, transaction(3, facts=(fact(2),)))
@@ -515,7 +507,6 @@ async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics
 
 @story
 async def test_guarantee_1_a_commit_without_taking_the_partition_is_fenced(topics: Topics) -> None:
-    """A hold that only reads and appends is no sequencer."""
     log = await topics.open()
     with pytest.raises(Fenced):
         await log.commit(0, transaction(1, facts=(fact(0),)))
@@ -524,7 +515,6 @@ async def test_guarantee_1_a_commit_without_taking_the_partition_is_fenced(topic
 
 @story
 async def test_two_log_handles_see_each_others_commits(topics: Topics) -> None:
-    """Commands appended here are read there; facts and outcomes committed there are read here."""
     here, there = await topics.open(), await topics.open()
     await here.append(0, [command("a")])
     await there.take(0)
@@ -536,7 +526,6 @@ async def test_two_log_handles_see_each_others_commits(topics: Topics) -> None:
 
 
 def test_partitions_are_independent() -> None:
-    """Offsets, positions, fences and outcomes are each partition's own."""
 
     async def told() -> None:
         log = MemoryLog(Clock(), partitions=2)
@@ -560,7 +549,7 @@ def test_partitions_are_independent() -> None:
 
 @story
 async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) -> None:
-    """Commands, facts, outcomes, ends and times outlive their process; the clock may have been set back meanwhile."""
+    """The clock may have been set back in between."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
     await log.take(0)
@@ -574,14 +563,14 @@ async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) ->
     assert await log.outcome(0, "a") == OutcomeRecord("a", b"1")
     await log.append(0, [command("c")])
     assert rising([r.time for r in await log.commands(0, 0, 9)])
-    with pytest.raises(Fenced):  # a new process must take the partition anew
+    with pytest.raises(Fenced):  # a new process must take the partition again
         await log.commit(0, transaction(3, facts=(fact(2),)))
     await log.close()
 
 
 @story
 async def test_guarantee_1_offsets_are_not_reused_after_the_last_rows_are_deleted(tmp_path: Path) -> None:
-    """A control record that was replaced, a fact erased at the end: the next record still lies above."""
+    """The last row may be a replaced control record or an erased fact."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     ends = [await log.commit(0, transaction(n, control=True)) for n in (1, 2, 3)]
@@ -595,7 +584,6 @@ async def test_guarantee_1_offsets_are_not_reused_after_the_last_rows_are_delete
 
 @story
 async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A page of facts, commands or outcomes is read along the order that it stands in: what follows is not sorted."""
     asked: list[str] = []
 
     def connected(*args: Any, **named: Any) -> sqlite3.Connection:
@@ -620,7 +608,7 @@ async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, mon
 
 @story
 async def test_a_stream_is_found_by_its_name_or_its_id(tmp_path: Path) -> None:
-    """`log show ID` needs no tenant; an id that is the end of another's does not match."""
+    """`log show ID` needs no tenant, and the suffix of an id must not match."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     await log.commit(
@@ -638,7 +626,7 @@ SECRETS = (b"tiny-secret", b"large-secret " * 40_000)
 @pytest.mark.parametrize("secret", SECRETS, ids=["on one page", "on many pages"])
 @story
 async def test_guarantee_7_erased_data_is_removed_from_every_file_in_the_folder(tmp_path: Path, secret: bytes) -> None:
-    """After the erasing commit and `scrub`, with the file still open: not in free pages, not in the write-ahead log."""
+    """The database stays open, so this covers free pages and the write-ahead log."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     reader = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -668,7 +656,7 @@ async def test_guarantee_7_erased_data_is_removed_from_every_file_in_the_folder(
 
 @story
 async def test_guarantee_7_scrub_returns_false_while_a_reader_blocks_it(tmp_path: Path) -> None:
-    """A read transaction that is still open may need the write-ahead log; whoever scrubs must come again."""
+    """An open read transaction may need the write-ahead log, so the caller must retry."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     await log.commit(0, transaction(1, facts=(fact(0, b"top-secret"),)))
@@ -685,7 +673,7 @@ async def test_guarantee_7_scrub_returns_false_while_a_reader_blocks_it(tmp_path
 
 @story
 async def test_guarantee_7_a_discarded_command_leaves_no_copy_even_without_a_rewrite(tmp_path: Path) -> None:
-    """A discard asks for no rewrite, which is right only while SQLite moves no row of the commands."""
+    """A discard does not trigger a rewrite, which is safe only if SQLite never moves command rows."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     draws = random.Random(1)
@@ -711,7 +699,7 @@ def occurrences(folder: Path, text: bytes) -> list[str]:
 
 @story
 async def test_guarantee_9_retention_keeps_the_newest_command_and_drops_old_outcomes(tmp_path: Path) -> None:
-    """However old: the position of a quiet log is checked against it."""
+    """The position of an idle log is checked against its newest command."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
     await log.take(0)
@@ -726,7 +714,7 @@ async def test_guarantee_9_retention_keeps_the_newest_command_and_drops_old_outc
 
 @story
 async def test_retention_cost_does_not_grow_with_the_number_of_retained_commands(tmp_path: Path) -> None:
-    """Every write waits for it: where nothing is due, the first command and the first outcome are all that is read."""
+    """Retention blocks writes, so it reads only the first command and outcome if nothing is due."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     costs = []
@@ -745,7 +733,7 @@ async def test_retention_cost_does_not_grow_with_the_number_of_retained_commands
 
 @story
 async def test_retention_stops_at_its_deadline_and_resumes_later(tmp_path: Path) -> None:
-    """After a change of the setting, a week's commands may be due at once; the oldest go first."""
+    """After the setting changes, a week's commands may be due at once."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.append(0, [command(f"c{n}") for n in range(500)])
     assert not await log.expire(NOON + 1_000_000, 0, seconds=0)
@@ -758,7 +746,6 @@ async def test_retention_stops_at_its_deadline_and_resumes_later(tmp_path: Path)
 
 
 def test_a_foreign_or_newer_database_file_is_rejected_by_name(tmp_path: Path) -> None:
-    """Neither noise nor a later format is opened or changed."""
     noise = tmp_path / "noise.db"
     noise.write_bytes(b"this is no database at all" * 100)
     with pytest.raises(Corrupt, match=r"noise\.db cannot be read as a mnemolog database"):
@@ -772,7 +759,7 @@ def test_a_foreign_or_newer_database_file_is_rejected_by_name(tmp_path: Path) ->
 
 
 def test_guarantee_2_cached_records_equal_those_in_the_file(tmp_path: Path) -> None:
-    """Whoever decides or projects next in the same process is spared the file, and reads nothing else than it says."""
+    """The cache saves the next reader in the same process from reading the file."""
     clock = Clock()
     log, other = SqliteLog(tmp_path / "m.db", clock), SqliteLog(tmp_path / "m.db", clock)
 

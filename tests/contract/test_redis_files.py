@@ -1,4 +1,4 @@
-"""What Redis keeps on disk lets go of what was dropped, on real servers: the bytes are searched for in their files."""
+"""Dropped data is removed from Redis's files, checked by searching the files of real servers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class Held:
-    """A server with a projector's store and its files, as one process has them."""
+    """A server, with the store and file manager of one projector process."""
 
     def __init__(self, server: RedisServer, pause: float = 0.001) -> None:
         self.server = server
@@ -38,17 +38,16 @@ class Held:
         self._offset = 0
 
     async def write(self, *ops: Put | Drop) -> None:
-        """Apply a batch."""
         follows, self._offset = self._offset, self._offset + 1
         checkpoint = Checkpoint(self._offset, Position(0, self._offset))
         assert await self.store.apply(0, follows, ops, checkpoint) == "applied"
 
     def in_files(self, text: str = SECRET) -> set[str]:
-        """Return the files of the server that hold a text; one that goes away meanwhile holds nothing."""
+        """Return the server's files that contain a text, ignoring files that disappear."""
         return find_files(self.server.folder, text.encode())
 
     async def rewritten(self) -> None:
-        """Step until the files have been rewritten: the turn may be somebody's for a moment."""
+        """Step until the files are rewritten. Another process may briefly hold the lock."""
         await until_async(self.files.step, 0.01)
 
     async def gone(self) -> None:
@@ -57,7 +56,6 @@ class Held:
 
 
 def run(server: RedisServer, story: Callable[[Held], Awaitable[T]], pause: float = 0.001) -> T:
-    """Tell a story of one process."""
 
     async def whole() -> T:
         held = Held(server, pause)
@@ -72,7 +70,7 @@ def run(server: RedisServer, story: Callable[[Held], Awaitable[T]], pause: float
 
 @pytest.fixture(params=["log", "snapshots", "both"])
 def server(request: pytest.FixtureRequest) -> Iterator[RedisServer]:
-    """Give a server that keeps an append-only file, snapshots, or both."""
+    """Yield a server with an append-only file, snapshots, or both."""
     log = "no" if request.param == "snapshots" else "yes"
     one = RedisServer("--appendonly", log, *(() if request.param == "log" else ("--save", "3600", "1")))
     yield one
@@ -80,7 +78,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[RedisServer]:
 
 
 def test_guarantee_7_dropped_bytes_are_removed_from_the_files(server: RedisServer) -> None:
-    """Of the append-only file and of the snapshot; what stays is still there after a restart."""
+    """The remaining rows must survive a restart."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {"t": SECRET}), Put("b", {"t": "stays"}))
@@ -100,7 +98,7 @@ def test_guarantee_7_dropped_bytes_are_removed_from_the_files(server: RedisServe
 
 
 def test_guarantee_7_a_snapshot_from_before_the_last_start_is_rewritten(server: RedisServer) -> None:
-    """A backup by BGSAVE or a new replica has left it, and the server that runs now knows nothing of it."""
+    """BGSAVE or a new replica may leave a snapshot that the running server does not know about."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {"text": SECRET}))
@@ -115,7 +113,6 @@ def test_guarantee_7_a_snapshot_from_before_the_last_start_is_rewritten(server: 
 
 
 def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer) -> None:
-    """Since that rewrite began."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {"t": SECRET}), Put("b", {"t": SECRET}))
@@ -139,7 +136,7 @@ def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer)
 
 
 def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) -> None:
-    """One within the pause, whoever asks; 0 asks for none, and keeps the mark, but raises no alert."""
+    """An interval of 0 disables rewrites, and keeps the marker without raising an alert."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {}), Drop("a"))
@@ -157,7 +154,7 @@ def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) 
 
 
 def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
-    """Its answer, while it lasts; nothing waits for those files, and the store works on."""
+    """The store keeps working, and erasures do not wait for those files."""
     server.remove()
     forbidding = RedisServer("--rename-command", "BGREWRITEAOF", "", "--rename-command", "CONFIG", "")
 
@@ -192,7 +189,6 @@ def test_the_files_are_covered_again_once_an_acl_allows_the_rewrite(server: Redi
 
 
 def test_a_drop_raises_unavailable_while_redis_is_down(server: RedisServer) -> None:
-    """To whoever drops: what could not be told is not dropped."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {"t": SECRET}))

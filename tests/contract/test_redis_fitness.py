@@ -1,4 +1,4 @@
-"""A Redis that would not keep what it is given is refused with a sentence, before a list is short without a word."""
+"""A Redis that could evict data is rejected with an explanation, before it can return incomplete lists."""
 
 from __future__ import annotations
 
@@ -23,14 +23,13 @@ ROWS = [op for n in range(5) for op in (Put(f"k{n}", {"n": n}), Rank(f"k{n}", "f
 
 @pytest.fixture
 def server() -> Iterator[RedisServer]:
-    """Return a server with a limit of its memory, as most have one; nothing is evicted yet."""
+    """Return a server with a memory limit and eviction turned off."""
     made = RedisServer("--maxmemory", "50mb")
     yield made
     made.remove()
 
 
 def told(server: RedisServer, story: Callable[[RedisStore], Awaitable[None]]) -> None:
-    """Tell a story of one process."""
 
     async def whole() -> None:
         store = RedisStore(connect(server.url))
@@ -44,7 +43,6 @@ def told(server: RedisServer, story: Callable[[RedisStore], Awaitable[None]]) ->
 
 
 def test_a_redis_that_may_evict_is_rejected_until_its_policy_is_fixed(server: RedisServer) -> None:
-    """By reads, writes and whoever asks whether it is ready, at the start; and the remedy helps at once."""
     server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
 
     async def story(store: RedisStore) -> None:
@@ -59,7 +57,6 @@ def test_a_redis_that_may_evict_is_rejected_until_its_policy_is_fixed(server: Re
 
 
 def test_a_setting_changed_at_runtime_is_detected(server: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Within a minute: here, at once."""
     monkeypatch.setattr(fitness.FitnessCheck.__init__, "__defaults__", (0.0,))
 
     async def story(store: RedisStore) -> None:
@@ -72,7 +69,7 @@ def test_a_setting_changed_at_runtime_is_detected(server: RedisServer, monkeypat
 
 
 def test_eviction_policies_that_spare_our_keys_are_accepted(server: RedisServer) -> None:
-    """Keys that expire may go, as many services have it; and without a limit nothing ever does."""
+    """Many services evict only expiring keys, and nothing is evicted without a memory limit."""
 
     async def story(store: RedisStore) -> None:
         assert await store.read_checkpoint(0) is None
@@ -84,7 +81,6 @@ def test_eviction_policies_that_spare_our_keys_are_accepted(server: RedisServer)
 
 
 def test_a_missing_row_raises_an_error_that_suggests_a_rebuild(server: RedisServer) -> None:
-    """Lists, filtered ones and counts say so, and what brings it back."""
 
     async def story(store: RedisStore) -> None:
         await store.apply(0, 0, ROWS, ONE)
@@ -99,7 +95,7 @@ def test_a_missing_row_raises_an_error_that_suggests_a_rebuild(server: RedisServ
 
 
 def test_past_evictions_lead_to_the_advice_to_rebuild() -> None:
-    """The setting alone does not bring back what has gone."""
+    """Fixing the setting does not restore evicted keys."""
     said = fitness.explain_eviction({"maxmemory_policy": "allkeys-lfu", "maxmemory": "100", "evicted_keys": "7"})
     assert "already evicted 7 keys, so run mnemolog projections rebuild" in said
     assert not fitness.explain_eviction({})

@@ -1,4 +1,4 @@
-"""A reader that has not seen a write itself is still never given views from before it; and old views are deleted."""
+"""Readers never get rolled-back views, even if they did not see the later write. Old views are deleted."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""A lease in Redis: one has it, he keeps it as long as he lives, and who has lost it stops."""
+"""A Redis lease has one holder, who keeps it while alive and stops on losing it."""
 
 from __future__ import annotations
 
@@ -21,21 +21,20 @@ SECONDS = 3.0
 
 @pytest.fixture(params=SHARED)
 def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
-    """Give a corner of the shared server, cleared afterwards."""
+    """Yield a namespace on the shared server, and clear it afterwards."""
     given_one = Corner(SHARED[request.param]())
     yield given_one
     asyncio.run(given_one.clear())
 
 
 async def left(wire: RedisTransport, key: str) -> int:
-    """Return how many ms a lease lasts; below 0 there is none."""
+    """Return the lease's remaining milliseconds, or a negative number if none exists."""
     (answer,) = await wire.ask(("PTTL", key))
     return int(answer)
 
 
 @story
 async def test_a_lease_is_exclusive_renewed_and_released(corner: Corner) -> None:
-    """Nobody else gets it meanwhile; those who have its name work under it, and end before him or not."""
     wire, key = corner.wire(), f"{corner.app}:lease"
     async with hold_lease(wire, key, "a", "the work", SECONDS):
         with pytest.raises(Unavailable, match="the work is already running"):
@@ -64,7 +63,6 @@ async def test_a_released_lease_is_free_within_the_same_millisecond(corner: Corn
 
 @story
 async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
-    """He neither renews it nor lets it go."""
     wire, key = corner.wire(), f"{corner.app}:lease"
     await wire.ask(("SET", key, "killed", "PX", round(SECONDS * 1_000)))
     refused = 0
@@ -81,7 +79,6 @@ async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
 
 @story
 async def test_a_holder_that_loses_its_lease_is_stopped(corner: Corner) -> None:
-    """Another has it by then, and keeps it."""
     wire, key = corner.wire(), f"{corner.app}:lease"
 
     async def work() -> None:

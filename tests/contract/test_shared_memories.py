@@ -1,4 +1,4 @@
-"""Every entry point gives its model the shared memories, and records that, with no option of its own."""
+"""Every entry point gives shared memories to its model and records this, without extra options."""
 
 from contextlib import closing
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""What SQLite leaves of rows that it has moved: gone once the file has been written anew, and nothing else is."""
+"""Rewriting a SQLite file removes the stale copies of moved rows, and nothing else."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NUMBERS = re.compile(rb"<(\d{5})>")
 
 
 class Kept:
-    """A file whose rows have come and gone in any order, as those of views do."""
+    """A file whose rows were inserted and deleted in random order, as in views."""
 
     def __init__(self, path: Path, page: int = 4_096) -> None:
         """Fill a table with rows of all lengths, and an index; erase half of them."""
@@ -50,17 +50,17 @@ class Kept:
         self.one.execute("COMMIT")
 
     def copies(self) -> int:
-        """Return how many texts the file holds beside those of its rows, once its write-ahead log is cut off."""
+        """Truncate the write-ahead log, and return the number of stale texts in the file."""
         self.cut()
         return len(NUMBERS.findall(self.path.read_bytes())) - len(self.rows())
 
     def cut(self) -> None:
-        """Fold the write-ahead log in."""
+        """Checkpoint and truncate the write-ahead log."""
         (busy, _, _) = self.one.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         assert not busy
 
     def rows(self) -> list[tuple[int, str, str]]:
-        """Return all rows, read from the file by a connection that has kept nothing; the file is whole."""
+        """Check the file's integrity and return all rows, using a fresh connection."""
         with closing(sqlite3.connect(self.path)) as fresh:
             assert fresh.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
             return fresh.execute("SELECT * FROM texts ORDER BY id").fetchall()
@@ -77,7 +77,6 @@ def kept(tmp_path: Path) -> Iterator[Kept]:
 
 @pytest.mark.parametrize("page", [1_024, 4_096, 65_536])
 def test_guarantee_7_a_rewrite_removes_the_stale_copies_of_moved_rows(tmp_path: Path, page: int) -> None:
-    """For small and large pages, rows over many pages and an index: each text is there once, as before."""
     kept = Kept(tmp_path / "kept.db", page)
     before = kept.rows()
     assert kept.copies() > 0, "the rows must be such that SQLite leaves something of them"
@@ -89,7 +88,7 @@ def test_guarantee_7_a_rewrite_removes_the_stale_copies_of_moved_rows(tmp_path: 
 
 
 def test_guarantee_7_open_connections_do_not_restore_erased_bytes_after_a_rewrite(kept: Kept) -> None:
-    """Connections that had read every page before write to them afterwards."""
+    """The connections cache every page before the rewrite, and write to those pages afterwards."""
     kept.cut()
     for connection in (kept.one, kept.other):
         connection.execute("SELECT count(text) FROM texts").fetchone()
@@ -103,7 +102,6 @@ def test_guarantee_7_open_connections_do_not_restore_erased_bytes_after_a_rewrit
 
 
 def test_only_an_erasure_makes_another_rewrite_necessary(kept: Kept) -> None:
-    """Whoever asks learns it from the file, also in another process."""
     assert needs_rewrite(kept.other)
     rewrite(kept.one)
     kept.other.execute("UPDATE texts SET text = text || 'y'")
@@ -113,7 +111,7 @@ def test_only_an_erasure_makes_another_rewrite_necessary(kept: Kept) -> None:
 
 
 def test_a_scrub_that_times_out_leaves_the_rewrite_to_the_next_scrub(tmp_path: Path) -> None:
-    """It says so, and the write-ahead log is cut off all the same."""
+    """The write-ahead log is still truncated."""
     log = SqliteLog(tmp_path / "m.db", lambda: 0)
     ahead = tmp_path / "m.db-wal"
 

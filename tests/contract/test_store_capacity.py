@@ -1,4 +1,4 @@
-"""How full the server of the views is, by what real servers report."""
+"""Measuring how full the view store is, against real servers."""
 
 import asyncio
 import math

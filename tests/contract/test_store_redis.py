@@ -1,4 +1,4 @@
-"""What the Redis store promises beyond the port: partitions apart, one slot a call, no answer that may be untrue."""
+"""The Redis store isolates partitions, uses one slot per call, and never returns stale answers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ pytestmark = pytest.mark.contract
 
 @pytest.fixture(params=SHARED)
 def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
-    """Give a corner of the shared server, cleared afterwards."""
+    """Yield a namespace on the shared server, and clear it afterwards."""
     given_one = Corner(SHARED[request.param]())
     yield given_one
     asyncio.run(given_one.clear())
@@ -80,7 +80,7 @@ async def test_partitions_do_not_see_each_other(corner: Corner) -> None:
 
 
 async def every_call(store: RedisStore) -> None:
-    """Do everything that a store can do, in partitions 5 and 6."""
+    """Call every store method on partitions 5 and 6."""
     for p in (5, 6):
         store.expect(p, 0)
         ops: list[Op] = [
@@ -102,7 +102,7 @@ async def every_call(store: RedisStore) -> None:
 @pytest.mark.parametrize("corner", ["redis"], indirect=True)
 @story
 async def test_every_call_stays_in_one_slot(corner: Corner) -> None:
-    """Of all that Redis was told, scripts' own calls included: each partition's keys hash to one slot, its tag's."""
+    """This includes the calls made by scripts."""
     store = corner.store()
     reader, writer = await _watching(corner.url)
     await every_call(store)
@@ -146,7 +146,7 @@ async def _heard(reader: asyncio.StreamReader, last: str) -> Any:
 
 @story
 async def test_every_call_works_in_cluster_mode() -> None:
-    """It refuses calls over several slots by itself, those inside scripts too."""
+    """Cluster mode rejects cross-slot calls, even inside scripts."""
     port = find_cluster_port()
     server = RedisServer("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", port=port)
     try:
@@ -178,7 +178,7 @@ async def test_guarantee_5_a_read_without_a_checkpoint_is_unavailable_unless_the
 
 @story
 async def test_guarantee_5_a_read_is_unavailable_until_the_expected_offset_is_projected(corner: Corner) -> None:
-    """At a gateway's start that is the end of the facts; each partition has its own."""
+    """A starting gateway expects the end offset of each partition's facts."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"n": 1})], at(5))
     reader.expect(0, 6)
@@ -216,7 +216,7 @@ async def test_guarantee_5_every_read_notices_lost_keys_and_a_checkpoint_that_we
 
 @story
 async def test_a_slow_read_is_not_failed_by_a_newer_checkpoint_that_a_later_read_saw(corner: Corner) -> None:
-    """Of two reads at once, the later may be answered first: the earlier one is as true as when it was asked."""
+    """Concurrent reads can finish out of order, and the earlier read is still valid."""
     writer, reader = corner.store(), corner.store()
     await write(writer, Put("a", {"n": 1}))
     asked, answered = asyncio.Event(), asyncio.Event()
@@ -243,7 +243,7 @@ async def test_a_slow_read_is_not_failed_by_a_newer_checkpoint_that_a_later_read
 
 @story
 async def test_every_redis_failure_raises_unavailable_with_the_reason() -> None:
-    """Nobody there, too late, read-only, full, loading: all of it is one error, with Redis's own words."""
+    """Redis may be unreachable, slow, read-only, full or loading."""
     server = RedisServer()
     store = Corner(server.url).store()
     await write(store, Put("a", {"n": 1}))
@@ -272,7 +272,7 @@ async def test_every_redis_failure_raises_unavailable_with_the_reason() -> None:
 
 @story
 async def test_a_redis_that_hangs_is_unavailable_on_a_new_connection_too() -> None:
-    """It accepts connections and says nothing, as a frozen process does. They are closed, also if nobody waits."""
+    """The server accepts connections but never replies, like a frozen process. Abandoned connections are closed too."""
     connected: asyncio.Queue[asyncio.Task[None]] = asyncio.Queue()
 
     async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -301,7 +301,7 @@ async def test_a_redis_that_hangs_is_unavailable_on_a_new_connection_too() -> No
 
 @story
 async def test_a_key_is_followed_from_node_to_node() -> None:
-    """While a slot moves, a node may name its former owner, which names the new one."""
+    """While a slot moves, a node may redirect to the former owner, which redirects again."""
     answer = b"$3\r\ntea\r\n"
     nodes = []
     for _ in range(3):
@@ -329,7 +329,7 @@ async def test_a_key_is_followed_from_node_to_node() -> None:
 
 @story
 async def test_guarantee_6_competing_projectors_apply_each_batch_exactly_once(corner: Corner) -> None:
-    """Whoever loses a race is told `duplicate`; nobody skips, nobody doubles."""
+    """The losers of a race get `duplicate`."""
     stores = [corner.store() for _ in range(3)]
 
     async def project(store: RedisStore) -> list[str]:
@@ -347,15 +347,13 @@ async def test_guarantee_6_competing_projectors_apply_each_batch_exactly_once(co
 
 
 class Late(Link):
-    """An exchange on another's connection, whose transactions wait until they are too late."""
+    """A link that borrows another link's connection and delays its transactions."""
 
     def __init__(self, other: Link) -> None:
-        """Take the other."""
         super().__init__(other._connection, other._timeout)
         self.begun, self.late = asyncio.Event(), asyncio.Event()
 
     async def transaction(self, commands: Sequence[RedisCommand]) -> list[Any] | None:
-        """Wait, and then send it."""
         self.begun.set()
         await self.late.wait()
         return await super().transaction(commands)
@@ -365,7 +363,7 @@ class Late(Link):
 async def test_guarantee_5_discarded_views_are_rejected_at_once_and_removed_before_new_ones_are_written(
     corner: Corner,
 ) -> None:
-    """Whoever removed them too, and was late, takes nothing of the new ones; other partitions stay."""
+    """A late concurrent cleanup does not delete the new rows. Other partitions are unaffected."""
     store, reader, wire = corner.store(), corner.store(), corner.wire()
     for p in (0, 1):
         await store.apply(p, 0, [Put(f"k{n}", {"n": n}) for n in range(2_000)], at(9))
@@ -391,7 +389,6 @@ async def test_guarantee_5_discarded_views_are_rejected_at_once_and_removed_befo
 
 @story
 async def test_guarantee_2_readers_see_whole_batches_only(corner: Corner) -> None:
-    """Rows of one call are of one batch; pages are never short while rows move and go."""
     writer, reader = corner.store(), corner.store()
     rows = [op for n in range(60) for op in (Put(f"k{n:02}", {"t": "x"}), Rank(f"k{n:02}", "f", "i", n))]
     await writer.apply(0, 0, [*rows, Put("a", {"n": 0}), Put("b", {"n": 0})], at(1))
@@ -429,7 +426,6 @@ async def test_guarantee_2_readers_see_whole_batches_only(corner: Corner) -> Non
 
 @story
 async def test_guarantee_7_a_dropped_row_leaves_no_key_behind(corner: Corner) -> None:
-    """Neither the row, nor its places, nor the names of its indexes: only the checkpoint stays."""
     store = corner.store()
     await write(
         store,
@@ -447,7 +443,7 @@ async def test_guarantee_7_a_dropped_row_leaves_no_key_behind(corner: Corner) ->
 
 @story
 async def test_an_empty_row_exists(corner: Corner) -> None:
-    """A row that has neither fields nor places is still a row; `Put` of nothing keeps what is there."""
+    """A row without fields or ranks still exists, and an empty `Put` changes nothing."""
     store = corner.store()
     await write(store, Put("a", {}), Put("b", {"x": 1}), Rank("b", "f", "i", 1))
     await write(store, Put("a", {}), Put("b", {}), Unrank("b", "f"))
@@ -458,7 +454,7 @@ async def test_an_empty_row_exists(corner: Corner) -> None:
 
 @story
 async def test_guarantee_2_a_batch_larger_than_any_buffer_is_still_atomic(corner: Corner) -> None:
-    """3,000 rows, some of a megabyte: applied whole, read in steps, counted exactly."""
+    """The batch has 3,000 rows, some of them a megabyte long."""
     store = corner.store()
     big = "long \n" * 170_000
     ops = [
@@ -489,7 +485,7 @@ async def test_guarantee_2_a_batch_larger_than_any_buffer_is_still_atomic(corner
 @example(seed=304539)
 @given(seed=st.integers(0, 1 << 32))
 def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server: str, seed: int) -> None:
-    """Four partitions: every row, index and count, every list that is merged over partitions, and not one key more."""
+    """Compares every row, index, count and merged list across four partitions, and allows no extra keys."""
 
     async def told() -> None:
         history = await Told(seed).more(120)
@@ -530,7 +526,7 @@ async def test_guarantee_6_an_idle_projector_notices_a_rolled_back_store(corner:
 
 
 def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
-    """In conversations of ten, each of another person, by Redis' own count."""
+    """Redis measures the size. Each conversation has ten messages and a different user."""
     line, server = Pipeline(), RedisServer("--appendonly", "no")
     request.addfinalizer(server.remove)
     line.say(

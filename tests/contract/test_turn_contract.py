@@ -1,4 +1,4 @@
-"""What a turn does through every entry point, judged by the model's requests and by what other chats recall.
+"""Turn behaviour at every entry point, checked through the model's requests and what other chats recall.
 
 `tools/turn_table.py` makes the manual's table from this file: each test's docstring is a row, and each driver a column.
 """
@@ -48,7 +48,7 @@ def deployment(kafka, tmp_path_factory):
 
 @pytest.fixture(params=[*MODULES, *VARIANTS])
 def chat(request, memory, tmp_path, script):
-    """Return a driver. A test that it names as a limit must fail, so that the table cannot understate it either."""
+    """Return a driver. Tests listed as its limits must fail, so the table stays accurate."""
     module = import_module(f"tests.support.turn_drivers.{request.param}")
     (driver_class,) = [cls for name, cls in vars(module).items() if name.endswith("Driver") and cls is not Driver]
     if limit := driver_class.limits.get(request.node.originalname.removeprefix("test_")):
@@ -67,7 +67,7 @@ def list_live_texts(chat):
 
 
 def recall(chat, query):
-    """Return all that another chat could be given for a query."""
+    """Return everything that another chat could recall for a query."""
     return chat.memory.context(query, user=chat.user, agent=chat.agent, threshold=0).text
 
 

@@ -1,4 +1,4 @@
-"""The contract of the port `Usage`, run against every adapter: in memory, in the embedded file, on Kafka."""
+"""The `Usage` contract, run against the in-memory, embedded and Kafka adapters."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Opened = Callable[[], Usage]
 
 @pytest.fixture(params=["memory", "sqlite", "kafka"])
 def opened(request: pytest.FixtureRequest, tmp_path: Path) -> Opened:
-    """Return how to open one usage log, again and again where it outlives its opener."""
+    """Return a function that opens or reopens the same usage log."""
     match request.param:
         case "memory":
             one = MemoryUsage()
@@ -50,14 +50,13 @@ def opened(request: pytest.FixtureRequest, tmp_path: Path) -> Opened:
 
 
 def used(n: int, scope: UsageScope = ANN, tenant: str = "acme", calls: int = 1, actor: str = "client/a") -> UsageRecord:
-    """Return the n-th record, begun n seconds past noon."""
+    """Return a record that begins `n` seconds after noon."""
     at = NOON + n * 1_000_000
     key = make_id(at, slot_of_scope(tenant, scope), n.to_bytes(32, "big"), 0)
     return UsageRecord(key, tenant, actor, "search", scope, at, at + calls, calls, 3 * calls)
 
 
 def run(opened: Opened, work: Callable[[Usage], Awaitable[T]]) -> T:
-    """Open the log, work with it, close it."""
 
     async def whole() -> T:
         usage = opened()
@@ -70,7 +69,6 @@ def run(opened: Opened, work: Callable[[Usage], Awaitable[T]]) -> T:
 
 
 def test_records_survive_reopening_and_the_newest_record_per_key_wins(opened: Opened) -> None:
-    """Under one key; in the order of time, also after the log was opened anew."""
     first, second = used(1), used(2, UsageScope(), calls=2)
     second = replace(second, queries=("what does Ann like ☕",))
 
@@ -84,7 +82,6 @@ def test_records_survive_reopening_and_the_newest_record_per_key_wins(opened: Op
 
 
 def test_records_are_filtered_by_tenant_owner_stream_actor_and_time(opened: Opened) -> None:
-    """By tenant, owner, one half of him, stream, actor, time; the newest within a limit; counted the same."""
     session = UsageScope(stream=f"session/{SESSION}")
     all_of_them = [
         used(1),
@@ -118,7 +115,6 @@ def test_records_are_filtered_by_tenant_owner_stream_actor_and_time(opened: Open
 
 
 def test_remove_deletes_only_the_selected_records_and_is_idempotent(opened: Opened) -> None:
-    """However much it is, and nothing else; removing it again removes nothing."""
 
     async def remove(usage: Usage) -> None:
         await usage.write([used(n) for n in range(450)])
@@ -177,7 +173,7 @@ def test_an_interrupted_redaction_loses_no_record(opened: Opened) -> None:
 
 
 def test_the_last_use_of_a_credential_is_kept(opened: Opened) -> None:
-    """One entry for each, the newest; beside the records and not among them, and no erasure takes it."""
+    """It is stored separately from the records, and erasures do not remove it."""
     uses = [LastUse("acme", "token/a", NOON), LastUse("acme", "client/é", NOON), LastUse("bolt", "token/a", NOON)]
 
     async def work(usage: Usage) -> None:
@@ -192,7 +188,7 @@ def test_the_last_use_of_a_credential_is_kept(opened: Opened) -> None:
 
 
 def test_removed_records_leave_no_byte_in_the_embedded_file(tmp_path: Path) -> None:
-    """Once the write-ahead log is folded in, which closing does."""
+    """Closing the file checkpoints the write-ahead log."""
     file = tmp_path / "mnemolog.db"
     name = "a-name-nobody-has"
 
@@ -206,7 +202,7 @@ def test_removed_records_leave_no_byte_in_the_embedded_file(tmp_path: Path) -> N
 
 
 def test_records_of_one_owner_or_session_are_found_without_scanning_the_tenant(tmp_path: Path) -> None:
-    """An erasure removes it while users wait for the log's thread: the index of its owner or stream is asked."""
+    """An erasure blocks the log's thread while users wait, so it must use an index."""
     file, asked = tmp_path / "mnemolog.db", list[str]()
     session = UsageFilter("acme", stream=f"session/{SESSION}", before=NOON)
 
@@ -228,10 +224,10 @@ def test_records_of_one_owner_or_session_are_found_without_scanning_the_tenant(t
 
 
 def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> None:
-    """The log is in the same file: whoever counts or sweeps must end with its process, and not go on."""
+    """The log shares this file, so the caller must stop its process rather than continue."""
     file = tmp_path / "mnemolog.db"
     run(lambda: SqliteUsage(file), lambda usage: usage.write([used(n) for n in range(500)]))
-    with file.open("r+b") as opened:  # behind the first pages, without which it would not even open
+    with file.open("r+b") as opened:  # skip the first pages, which are needed to open the file
         opened.seek(20 * 4_096)
         opened.write(b"?" * (file.stat().st_size - opened.tell()))
     usage = SqliteUsage(file)
@@ -242,7 +238,7 @@ def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> Non
 
 
 def test_foreign_records_are_skipped_on_kafka(kafka: object) -> None:
-    """The marks that keep quiet partitions cleaned, and what a stranger wrote."""
+    """These include other programs' records, and the empty records that keep idle partitions compacted."""
     topics = kafka.topics(2)  # type: ignore[attr-defined]
 
     async def work(usage: Usage) -> None:

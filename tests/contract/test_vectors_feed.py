@@ -1,4 +1,4 @@
-"""A `vectors` worker embeds all messages from the log, after whatever is more urgent."""
+"""A `vectors` worker embeds all messages from the log, but does more urgent work first."""
 
 import asyncio
 import threading

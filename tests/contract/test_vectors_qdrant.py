@@ -1,7 +1,7 @@
-"""What only an index that several processes share must promise: late writers, a collection lost between two requests.
+"""Tests for an index shared by several processes, such as late writers and a lost collection.
 
-Each test runs on qdrant-client's local mode, on the front before it, and on a server where one is named. Two adapters
-are two processes.
+Each test runs on qdrant-client's local mode, its HTTP front, and a server if configured. Two adapters represent two
+processes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.contract
 
 @pytest.fixture(params=["local", "front", "server"])
 def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
-    """Give a deployment's collection that does not exist yet, and a client of it."""
+    """Yield a client for a collection that does not exist yet."""
     made = qdrants.vectors(request.param, MODEL, DIMENSION)
     yield made
     asyncio.run(made.close())
@@ -61,7 +61,7 @@ async def found(vectors: Vectors, scope: Scope = SCOPE) -> dict[str, int]:
 
 @told
 async def test_a_zombies_upsert_does_not_restore_a_removed_point(shared: qdrants.OwnLoop) -> None:
-    """The marker is in the collection: it stops whoever comes late, of any version, stored before or not."""
+    """The marker is stored in the collection, so it blocks any late writer."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [point(1)], [], 5)
     await heir.checkpoint(0)
@@ -73,7 +73,7 @@ async def test_a_zombies_upsert_does_not_restore_a_removed_point(shared: qdrants
 
 @told
 async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants.OwnLoop) -> None:
-    """Each write says which version it is newer than, and the server compares."""
+    """Each write is conditional on the version, which the server checks."""
     zombie, heir = another(shared), another(shared)
     await heir.apply(0, [point(1, version=4, seed=4), point(2, version=1)], [], 5)
     await zombie.apply(0, [point(1, version=3, seed=3), point(2, version=2)], [], 4)
@@ -84,7 +84,7 @@ async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants
 
 @told
 async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(shared: qdrants.OwnLoop) -> None:
-    """A zombie neither draws it back nor pushes it on; it finds out when it looks again."""
+    """A zombie cannot move it in either direction."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [], [], 5)
     await heir.checkpoint(0)
@@ -99,7 +99,7 @@ async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(share
 
 @told
 async def test_an_in_flight_batch_does_not_hide_a_lost_collection(shared: qdrants.OwnLoop) -> None:
-    """Lost, and made anew by another worker: the batch's checkpoint is not written, so its partition is refilled."""
+    """Another worker recreates the collection. The batch's checkpoint is not written, so its partition is refilled."""
     one, other = another(shared), another(shared)
     await one.apply(0, [point(1)], [], 5)
     await other.apply(1, [point(2)], [], 5)
@@ -113,7 +113,6 @@ async def test_an_in_flight_batch_does_not_hide_a_lost_collection(shared: qdrant
 
 @told
 async def test_a_lost_collection_is_recreated_with_its_alias(shared: qdrants.OwnLoop) -> None:
-    """Whoever writes hears of it; the next look says that there is nothing, and the next batch makes it again."""
     made = another(shared)
     await made.apply(0, [point(1)], [], 5)
     await shared.client.delete_collection(shared.where.name)
@@ -130,7 +129,7 @@ async def test_a_lost_collection_is_recreated_with_its_alias(shared: qdrants.Own
 
 @told
 async def test_a_restored_collection_reports_its_older_checkpoint(shared: qdrants.OwnLoop) -> None:
-    """Its checkpoint is as old as its points; a batch under way does not move it."""
+    """An in-flight batch must not advance it."""
     made = another(shared)
     await made.apply(0, [point(1)], [], 5)
     await made.apply(0, [point(2)], [], 9)
@@ -144,7 +143,6 @@ async def test_a_restored_collection_reports_its_older_checkpoint(shared: qdrant
 
 @told
 async def test_removal_markers_expire_after_an_hour(shared: qdrants.OwnLoop) -> None:
-    """By whoever writes, at the first batch and every ten minutes; until then they are no points."""
     now = 1_000_000.0
     made = another(shared, clock=lambda: now)
     await made.apply(0, [], [identifier(1)], 1)
@@ -160,7 +158,7 @@ async def test_removal_markers_expire_after_an_hour(shared: qdrants.OwnLoop) -> 
 
 @told
 async def test_a_second_model_in_one_deployment_is_refused(shared: qdrants.OwnLoop) -> None:
-    """Vectors of two models are never compared, and the alias says whose count; nothing is made."""
+    """Vectors from different models must never be compared. The alias identifies the current model."""
     await another(shared).apply(0, [point(1)], [], 5)
     for model, dimension in (("other@1", DIMENSION), (MODEL, DIMENSION + 1)):
         where = Collection(shared.where.app, model, dimension)
@@ -173,7 +171,7 @@ async def test_a_second_model_in_one_deployment_is_refused(shared: qdrants.OwnLo
 
 @told
 async def test_the_model_in_use_is_known_before_one_is_loaded(shared: qdrants.OwnLoop) -> None:
-    """So a process whose settings fix no revision can load that of the index."""
+    """This lets a process without a pinned revision load the index's revision."""
     assert await models_in(shared.client, shared.where.app) == ()
     await another(shared).apply(0, [point(1)], [], 5)
     assert await models_in(shared.client, shared.where.app) == (MODEL,)
@@ -181,7 +179,7 @@ async def test_the_model_in_use_is_known_before_one_is_loaded(shared: qdrants.Ow
 
 @told
 async def test_a_model_is_recognised_regardless_of_its_path(shared: qdrants.OwnLoop) -> None:
-    """A process that knows it by another path goes on with the collection that there is, and makes none."""
+    """A process that uses another path reuses the existing collection."""
     one, other, changed = (
         Collection(shared.where.app, model, DIMENSION)
         for model in ("/srv/models/e5@0123456789ab", "../e5@0123456789ab", "/srv/models/e5@ba9876543210")
@@ -198,7 +196,7 @@ async def test_a_model_is_recognised_regardless_of_its_path(shared: qdrants.OwnL
 
 @told
 async def test_the_server_gets_no_owner_names_and_keeps_no_removed_vector(shared: qdrants.OwnLoop) -> None:
-    """Agent and invoker stand in no payload; a removed vector is overwritten, not only marked."""
+    """A removed vector must be overwritten, not just marked."""
     made, scope = another(shared), Scope("acme", "agent-of-secrets", "invoker-of-secrets")
     await made.apply(0, [point(1, scope=scope), point(2, scope=scope)], [], 1)
     await made.apply(0, [], [identifier(1)], 2)
@@ -211,7 +209,7 @@ async def test_the_server_gets_no_owner_names_and_keeps_no_removed_vector(shared
 
 
 def test_the_tenant_has_its_own_payload_index() -> None:
-    """On a server: `is_tenant`, which local mode does not have, keeps a tenant's points together."""
+    """`is_tenant` keeps a tenant's points together. Local mode does not support it."""
     made = qdrants.vectors("server", MODEL, DIMENSION)
     try:
         made.run(made.inner.apply(0, [point(1)], [], 1))
@@ -246,7 +244,6 @@ def test_vectors_on_disk_give_the_same_hits(kind: str, is_moved: bool) -> None:
 
 @story
 async def test_an_unreachable_server_raises_unavailable() -> None:
-    """For every request, as one error that says so."""
     away = QdrantVectors(connect(f"http://127.0.0.1:{free_port()}"), Collection("test", MODEL, DIMENSION))
     for request in (
         away.checkpoint(0),
@@ -271,7 +268,7 @@ async def test_an_unreachable_server_raises_unavailable() -> None:
 def test_a_server_that_rejects_requests_raises_unavailable_with_the_reason(
     status: int, says: object, must: str
 ) -> None:
-    """An old one is not written to: it would take a conditional write for an unconditional one."""
+    """An old server would ignore the condition of a write, so it is never written to."""
 
     @story
     async def told() -> None:
@@ -287,7 +284,7 @@ def test_a_server_that_rejects_requests_raises_unavailable_with_the_reason(
 
 @told
 async def test_a_crowded_scope_is_searched_through_the_servers_index(shared: qdrants.OwnLoop) -> None:
-    """Beyond the limit the index is asked, whose recall can be measured; below it, or if told so, search is exact."""
+    """Search is approximate above the size limit, and exact below it or on request."""
     asked: list[bool] = []
     query_points = shared.client.query_points
 
@@ -295,7 +292,7 @@ async def test_a_crowded_scope_is_searched_through_the_servers_index(shared: qdr
         asked.append(bool(options["search_params"].exact))
         return await query_points(*arguments, **options)
 
-    shared.client.query_points = noted  # type: ignore[method-assign]  # to see on its way what is asked
+    shared.client.query_points = noted  # type: ignore[method-assign]  # to record the requests
     small = Scope("acme", "planner", "bob")
     await another(shared).apply(0, [point(n) for n in range(30)] + [point(40, scope=small)], [], 1)
     limited = another(shared, exact_up_to=20)

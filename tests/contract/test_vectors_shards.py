@@ -1,4 +1,4 @@
-"""Erasures hold on a Qdrant that is full, or of which one shard was restored."""
+"""Erasures still work when Qdrant is full or one of its shards was restored."""
 
 import asyncio
 import uuid
@@ -37,7 +37,7 @@ def open_index(site):
 
 
 async def add_texts(site, invoker, count):
-    """Add so many memories, and as many messages."""
+    """Add the same number of memories and messages."""
     texts = [f"{invoker} has planted {number} tulips" for number in range(count)]
     await site.send(sample_commands.add_messages(*texts, invoker=invoker))
     for text in texts:
