@@ -143,7 +143,7 @@ async def witnessed(cluster: Cluster, topic: str) -> list[bytes]:
 
 
 @pytest.mark.timeout(600)
-def test_an_auditor_signs_with_no_more_than_the_right_to_read(
+def test_an_auditor_needs_only_read_access_to_sign(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Read and describe on the fact topic are all that it needs; its heads go to a topic of somebody else's."""

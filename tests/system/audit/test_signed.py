@@ -38,7 +38,9 @@ def remembered(agent: Publisher) -> Outcome:
     return agent.outcome(agent.add_memory(content="likes tea", **MEMORY), TIMEOUT)
 
 
-def test_guarantee_8_where_a_tenant_must_sign_nobody_else_writes_its_memory(whole: SigningSite, tmp_path: Path) -> None:
+def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(
+    whole: SigningSite, tmp_path: Path
+) -> None:
     """Signed records are accepted, unsigned ones refused; gateway, retention and operator go on; an audit finds all."""
     file = tmp_path / "key.json"
     made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)

@@ -58,7 +58,7 @@ def check_scores(output):
     assert rows["beam, calls"]["tool"] == "1.00"
 
 
-def test_an_endpoint_reads_and_judges_and_nothing_is_asked_again_after_a_break(measure):
+def test_an_endpoint_reads_and_judges_and_no_request_is_repeated_after_an_interruption(measure):
     with serve_chat_model() as model:
         arguments = ("--runs", "none", "mnemolog", "tool", "--url", model.url, "--model", "reader", "--judge", "judge")
         reply = script_endpoint(measure.query)
@@ -69,7 +69,7 @@ def test_an_endpoint_reads_and_judges_and_nothing_is_asked_again_after_a_break(m
     assert sum(request.body["model"] == "reader" for request in model.requests) == 11
 
 
-def test_readers_and_judges_work_in_files(measure, tmp_path):
+def test_readers_and_judges_can_work_through_files(measure, tmp_path):
     arguments = ("--runs", "none", "mnemolog", "tool", "--readers", 1)
     for _ in ("reading", "reading after a call", "grading"):
         assert "open tasks" in measure(*arguments, exit_code=3)
@@ -102,7 +102,7 @@ def do_task(identifier, task, query):
     return [{"id": identifier, "answer": task}]
 
 
-def test_lancedb_is_the_peer(measure):
+def test_lancedb_can_be_run_as_a_peer(measure):
     require_peers([LANCEDB], "answer-peers")
     with serve_chat_model() as model:
         model.script = [script_endpoint("")] * 10

@@ -17,7 +17,7 @@ def read_counts(output):
     return {label: (int(part), int(total)) for label, part, total in re.findall(r"(.+): (\d+) of (\d+)", output)}
 
 
-def test_marks_make_the_route_and_a_window_cheaper_and_their_prompts_have_the_evidence(tmp_path):
+def test_cache_marks_make_the_route_and_a_window_cheaper_without_losing_the_evidence(tmp_path):
     beam = bench_data.make_beam_chat(1)
     beam["chat.json"][0]["turns"][0][1]["content"] = "More on that. " * 100
     write_files(tmp_path / "beam" / "2", beam)

@@ -59,7 +59,7 @@ def never_end(request):
         request.wfile.write(format_event({"content": "more "}))
 
 
-def test_a_model_that_never_ends_is_cut_off_and_counted_as_the_models_failure(serve, model, tmp_path):
+def test_an_endless_model_reply_is_cut_off_and_counted_as_a_model_failure(serve, model, tmp_path):
     model.script += [never_end, never_answer, 401, 403]
     with serve(chat_wait="3", log_level="debug") as (http, _):
         last_event = ask(http).text.strip().splitlines()[-1]
@@ -110,7 +110,7 @@ def test_long_uncached_turns_are_logged_once_for_each_model(serve, model, tmp_pa
     assert re.findall(r"the model '(.+)' report no cached", log) == ["uncached", "also-uncached"]
 
 
-def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model):
+def test_slow_models_block_nobody_and_their_answers_survive_a_shutdown(serve, model):
     may_answer = threading.Event()
     model.script += [lambda _: (may_answer.wait(TIMEOUT), "Green.")[1]] * 60
     with serve() as (http, process), ThreadPoolExecutor(61) as pool:
@@ -126,7 +126,7 @@ def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model)
         assert {person["messages"] for person in http.get("/people?limit=100").json()["items"]} == {2}
 
 
-def test_a_tenants_rate_applies(serve, model):
+def test_the_tenant_rate_limit_applies(serve, model):
     with serve(tenant_rate="1", tenant_burst="1") as (http, _), ThreadPoolExecutor(10) as pool:
         statuses = list(pool.map(lambda number: ask(http, f"person-{number}").status_code, range(10)))
     assert set(statuses) == {200, 429}

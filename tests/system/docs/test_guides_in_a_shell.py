@@ -146,7 +146,7 @@ def test_openais_client_chats_through_the_chat_route(chat_model, capsys):
 
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("openssl")), reason="curl or openssl is missing")
-def test_a_server_is_monitored(monkeypatch):
+def test_the_monitoring_guide_works_as_typed(monkeypatch):
     make_token, serve = find_block("operate/monitoring.md", "METRICS_TOKEN=").splitlines()
     monkeypatch.setenv("MNEMOLOG_METRICS_TOKEN", run_shell(f"{make_token}\necho $MNEMOLOG_METRICS_TOKEN").strip())
     settings = find_block("operate/monitoring.md", "LOG_FORMAT") + find_block("operate/console.md", "CONSOLE=")
@@ -196,7 +196,7 @@ def test_the_settings_for_an_identity_provider_are_valid():
     assert "realm_access.roles" in shown
 
 
-def test_the_variables_name_a_language_model():
+def test_environment_variables_configure_a_language_model():
     with Memory("./memory") as memory:
         memory.conversation("monday", user="ann").add("user", "I have a cat.")
     with models.serving() as model:
@@ -206,7 +206,7 @@ def test_the_variables_name_a_language_model():
     assert (headers["authorization"], body["model"]) == ("Bearer made-up", "llama3.2")
 
 
-def test_the_variables_name_an_embeddings_endpoint():
+def test_environment_variables_configure_an_embeddings_endpoint():
     requests = []
 
     def embed(request):

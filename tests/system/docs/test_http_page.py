@@ -51,7 +51,7 @@ def test_the_requests_work_as_typed(run_script, tmp_path):
 
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not on the path")
-def test_the_turn_as_typed_brings_back_nothing_that_was_erased_meanwhile(run_script, tmp_path):
+def test_the_documented_turn_does_not_restore_data_erased_meanwhile(run_script, tmp_path):
     begin, finish = [script for script in CURL if "turn.json" in script]
     run_script("true")  # The server is ready, and its tenant exists.
     with Memory(tmp_path / "data", model="hashing") as memory:

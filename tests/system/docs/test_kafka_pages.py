@@ -147,7 +147,7 @@ def check_settings(block):
         assert terminal.type("mnemolog config check").endswith("the settings are valid\n")
 
 
-def test_a_folder_has_moved_to_kafka(site, terminal):
+def test_a_folder_can_be_moved_to_kafka(site, terminal):
     with site.setup_page as page, Memory(site.url, token=site.folders_token) as memory:
         assert [entry.text for entry in memory.list(user="ann")] == ["Ann prefers dark mode."]
         terminal.run(page.take("audit verify"))
@@ -210,7 +210,7 @@ def test_a_sweep_of_the_pipeline_leaves_a_tombstone_for_each_erased_fact(site, t
     assert {"group", "session"} <= {key.split("/")[1] for key in erased}
 
 
-def test_the_story_of_the_publishing_page(site, terminal):
+def test_the_publishing_page_works_as_typed(site, terminal):
     with Page("guide/published-turns.md") as page:
         terminal.run(page.take("inbox=True", site.address))
         terminal.run(page.take("memory.given"))
@@ -288,7 +288,7 @@ def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, term
     assert [message.text for message in others if message.role == "user"] == ["Hello?"] * 3
 
 
-def test_librdkafka_chooses_the_partitions_of_java_only_with_the_pages_setting(kafka):
+def test_librdkafka_partitions_like_java_only_with_the_documented_setting(kafka):
     cluster = kafka.topics(8)
     topic, users = cluster.topic("memory.inbox"), [f"user-{number}".encode() for number in range(20)]
 
@@ -353,7 +353,7 @@ def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal)
             consumer.terminate()
 
 
-def test_the_demo_of_the_stack_tells_its_story(site, terminal, capsys):
+def test_the_stack_demo_runs_to_completion(site, terminal, capsys):
     tell_story(site.url, site.servers, site.prefix)
 
     before, after = capsys.readouterr().out.split("Ann is forgotten")
@@ -366,7 +366,7 @@ def test_the_demo_of_the_stack_tells_its_story(site, terminal, capsys):
     assert re.search(r"erased .* was there.*nothing differs", after, re.DOTALL)
 
 
-def test_the_page_on_security(site, terminal, tmp_path):
+def test_the_security_page_works_as_typed(site, terminal, tmp_path):
     (tmp_path / "kafka-password").write_text("secret\n")
 
     with Page("kafka/security.md") as page:
@@ -414,7 +414,7 @@ def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
     assert set(re.findall(r"principal=User:agent, host=\*, operation=(\w+)", granted)) == {"WRITE", "DESCRIBE"}
 
 
-def test_the_page_on_erasure(terminal, tmp_path, monkeypatch):
+def test_the_erasure_page_works_as_typed(terminal, tmp_path, monkeypatch):
     with Page("kafka/erasure.md") as page:
         terminal.paste(terminal.run(page.take("tokens create")))
         erasure, _done = terminal.run(page.take("memory.forget")).split()
@@ -524,7 +524,7 @@ def find_standbys(ports):
     return set(re.findall(r'^mnemolog_standby_ready\{partition="(\d+)"\} 1', metrics, re.MULTILINE))
 
 
-def test_a_deployment_is_watched_gets_a_standby_and_is_upgraded(site, terminal, tmp_path, monkeypatch):
+def test_a_deployment_is_monitored_gets_a_standby_and_is_upgraded(site, terminal, tmp_path, monkeypatch):
     """The upgrade is to the same release. system/releases/test_rolling_upgrade.py comes from earlier ones."""
     with Page("kafka/operations.md") as page:
         page.take("HEALTH_PORT")  # The site runs this, and a test of its own the next.

@@ -55,7 +55,9 @@ def questions(memory: str, before: str) -> list[tuple[str, str, dict[str, Any]]]
     ]
 
 
-def test_guarantee_7_no_route_gives_an_erased_text_after_the_answer(asked: httpx.Client, tmp_path: Path) -> None:
+def test_guarantee_7_no_route_returns_erased_text_after_the_erasure_is_acknowledged(
+    asked: httpx.Client, tmp_path: Path
+) -> None:
     """2,500 memories are erased while an auditor asks in a loop, until the bytes have left the folder."""
     for start in range(0, MANY, _AT_ONCE):
         commands = [

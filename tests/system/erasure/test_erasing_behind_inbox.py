@@ -111,7 +111,7 @@ def test_guarantee_7_erasing_people_owners_and_conversations_covers_waiting_inbo
     stack.run("audit", "verify", "--jobs", "1")
 
 
-def test_guarantee_7_what_has_arrived_goes_while_another_partition_waits(stack):
+def test_guarantee_7_forwarded_records_are_erased_while_another_partition_is_blocked(stack):
     http = stack.gateway.http
     short_job, long_job = hold_up_inbox(stack), hold_up_inbox(stack, partition=0)
     publish(stack, memory_event("ann", "gone"), message_event("bob", "trip", "gone"), memory_event("cem", "stays"))

@@ -100,7 +100,7 @@ def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
     until(lambda: find_files(ask.data, *wanted.values()), 0.2, accept=is_empty, timeout=_TIMEOUT)
 
 
-def test_guarantee_7_a_server_that_is_never_idle_forgets_as_well(ask: Asked) -> None:
+def test_guarantee_7_erasure_completes_on_a_server_that_is_never_idle(ask: Asked) -> None:
     """Memories are added without a pause, so there is never a moment without work: within seconds all the same."""
     stop = threading.Event()
 

@@ -161,7 +161,7 @@ def test_guarantee_7_held_data_is_reported_and_erased_after_the_release(site, en
 
 
 @pytest.mark.parametrize("site", ["folder", "server", "kafka"], indirect=True)
-def test_guarantee_7_a_hold_keeps_what_a_new_agent_stores_and_the_log_verifies(site):
+def test_guarantee_7_a_hold_protects_a_new_agents_data_and_the_log_still_verifies(site):
     ann = Person(site)
     site.hold(ann.name, held=True)
     agents = [f"newcomer{number}" for number in range(6)]
@@ -202,7 +202,7 @@ def test_guarantee_7_erasing_a_tenant_spares_held_people(site, entry):
 
 
 @pytest.mark.parametrize("site", ["folder", "kafka"], indirect=True)
-def test_guarantee_7_the_judge_finds_an_erased_word_in_a_block_that_is_left_behind(site):
+def test_guarantee_7_the_leftover_check_finds_an_erased_word_in_a_stale_block(site):
     ann = Person(site)
     (block,) = until(lambda: [block for block in site.read_blocks() if judge.count(ann.texts, block)])
     assert ann.secret.encode() not in block, "a block has the word only as a number"
@@ -235,7 +235,7 @@ def alter_topic(site, name, **settings):
     asyncio.run(alter())
 
 
-def test_guarantee_7_a_receipt_holds_only_when_no_topic_has_the_person(own_kafka):
+def test_guarantee_7_a_receipt_is_valid_only_when_no_topic_contains_the_person(own_kafka):
     site, ann = own_kafka, Person(own_kafka)
     record = encode_command(
         envelope_of(TENANT, sample_commands.add_memory(ann.secret, agent="publisher", invoker=ann.name))

@@ -75,7 +75,7 @@ def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[Whole]:
     found.stop()
 
 
-def test_guarantee_7_an_erased_owner_leaves_redis_its_files_and_the_usage_log(whole: Whole) -> None:
+def test_guarantee_7_an_erased_owner_is_removed_from_redis_its_files_and_the_usage_log(whole: Whole) -> None:
     """Within seconds; what waits for the cleaner is told by the command, and the figures say that Redis is clean."""
     owner = {"agentID": "a", "invokerID": NAME}
     whole("POST", "/v1/memories", {**owner, "content": TEXT})

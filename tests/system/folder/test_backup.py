@@ -44,7 +44,7 @@ def run(*arguments: str | Path) -> str:
     return done.stdout
 
 
-def test_a_backup_of_a_writing_server_holds_what_was_acknowledged(
+def test_a_backup_taken_during_writes_contains_all_acknowledged_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Everything acknowledged before it began is in it, what was erased after is not restored; a server searches it."""

@@ -170,7 +170,7 @@ def test_a_damaged_file_is_never_served(data: Path, damage: Callable[[Path], Non
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_a_file_with_damaged_pages_is_never_silently_short(data: Path, kept: Kept, seed: int) -> None:
+def test_damaged_pages_never_cause_silently_incomplete_results(data: Path, kept: Kept, seed: int) -> None:
     """It is refused at the start, or each read gives all that was acknowledged or an error; a crash has its reason."""
     dice = random.Random(seed)
     file = data / "mnemolog.db"

@@ -353,7 +353,7 @@ class Load:
         return write
 
 
-def test_guarantee_9_ten_kills_under_load_lose_nothing_acknowledged_and_double_nothing(serving: Serving) -> None:
+def test_guarantee_9_ten_kills_under_load_neither_lose_nor_duplicate_acknowledged_writes(serving: Serving) -> None:
     """Each acknowledged event and memory is there once, under its number, and what was repeated with its key is too.
 
     Sequence ids are gapless, batches whole; log and views are sound.
