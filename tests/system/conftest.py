@@ -1,4 +1,4 @@
-"""What several system tests start."""
+"""Fixtures shared by the system tests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.redis_servers import RedisServer
 
 @pytest.fixture
 def redis() -> Iterator[RedisServer]:
-    """Return a Redis of this test's own."""
+    """Return a private Redis server."""
     server = RedisServer()
     yield server
     server.remove()

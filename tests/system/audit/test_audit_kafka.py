@@ -1,4 +1,4 @@
-"""Audits of the distributed runtime: verified on real servers, moved to a data folder and back, signed."""
+"""Auditing the distributed runtime on real servers: verifying, signing, and moving to a folder and back."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def ran(capsys: pytest.CaptureFixture[str], *arguments: str) -> tuple[int, str]:
 def test_a_deployment_is_verified_signed_and_moved(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Kafka to a data folder to other topics: sound everywhere, and as the heads that were signed at first say."""
+    """The log moves from Kafka to a folder to new topics, and always matches the original signed heads."""
     monkeypatch.chdir(tmp_path)
     first, second = kafka.topics(PARTITIONS), kafka.topics(PARTITIONS // 2)
     use(monkeypatch, first)
@@ -89,7 +89,6 @@ def test_a_deployment_is_verified_signed_and_moved(
 def test_a_changed_row_in_redis_is_found(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """By the command line, on real servers."""
     monkeypatch.chdir(tmp_path)
     cluster = kafka.topics(PARTITIONS)
     use(monkeypatch, cluster)
@@ -110,7 +109,7 @@ def test_a_changed_row_in_redis_is_found(
 
 
 def permit_reading_facts_only(cluster: Cluster) -> None:
-    """Let everybody read and describe the fact topic, and do nothing else to any topic of a deployment."""
+    """Allow everybody to read and describe the fact topic, and nothing else."""
 
     def grant(who: str, operation: ACLOperation, topic: str) -> ACL:
         pattern = ResourcePattern(ResourceType.TOPIC, cluster.prefix + topic)
@@ -146,7 +145,7 @@ async def witnessed(cluster: Cluster, topic: str) -> list[bytes]:
 def test_an_auditor_needs_only_read_access_to_sign(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Read and describe on the fact topic are all that it needs; its heads go to a topic of somebody else's."""
+    """The heads are written to a separate topic outside the deployment."""
     monkeypatch.chdir(tmp_path)
     cluster = kafka.topics(PARTITIONS)
     witness = f"{cluster.prefix}witness"

@@ -1,4 +1,4 @@
-"""`mnemolog worker audit`, a process: it signs on its schedule what is written, and ends when it is told to."""
+"""The `mnemolog worker audit` process signs new facts on schedule and stops cleanly."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TIMEOUT = 120.0
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
-    """Return what starts an audit worker on a data folder; whatever still runs at the end is killed."""
+    """Return a function that starts an audit worker. Remaining workers are killed afterwards."""
     started: list[subprocess.Popen[bytes]] = []
     auditor = {"KEY": str(tmp_path / "audit.key"), "HEADS": str(tmp_path / "heads"), "EVERY": "0.2"}
     environment = os.environ | {f"MNEMOLOG_AUDIT_{name}": value for name, value in auditor.items()}
@@ -42,7 +42,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 
 
 def wait(process: subprocess.Popen[bytes], held: Callable[[], bool], said: Path) -> None:
-    """Wait until something holds, while the process runs."""
+    """Wait for a condition, and fail if the process exits."""
     until(lambda: process.poll() is not None or held(), timeout=TIMEOUT, explain=said.read_text)
     assert process.poll() is None, said.read_text()
 
@@ -50,7 +50,7 @@ def wait(process: subprocess.Popen[bytes], held: Callable[[], bool], said: Path)
 def test_the_audit_worker_signs_what_is_written(
     start: Callable[[], subprocess.Popen[bytes]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Head after head, across a restart; they hold, and the last of them speaks of the newest fact."""
+    """The heads verify across a restart, and the last one covers the newest fact."""
     data, heads, said = tmp_path / "data", tmp_path / "heads", tmp_path / "worker.log"
 
     def slots() -> int:

@@ -1,4 +1,4 @@
-"""A tenant that must sign, on a real Kafka with real processes: its key's commands count, and the service's own."""
+"""A tenant that requires signatures accepts only signed and internal commands, on real Kafka and processes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ MEMORY: ByOwner = {"agent": "a", "invoker": "i"}
 
 @pytest.fixture
 def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[SigningSite]:
-    """Return a deployment."""
     found = SigningSite(kafka, redis, tmp_path)
     yield found
     found.stop()
@@ -41,7 +40,7 @@ def remembered(agent: Publisher) -> Outcome:
 def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(
     whole: SigningSite, tmp_path: Path
 ) -> None:
-    """Signed records are accepted, unsigned ones refused; gateway, retention and operator go on; an audit finds all."""
+    """The gateway, retention and operator can still write, and the audit passes."""
     file = tmp_path / "key.json"
     made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)
     file.write_text(json.dumps(made))
@@ -78,7 +77,7 @@ def test_guarantee_8_a_tenant_that_requires_signatures_rejects_unsigned_records(
 
 
 def test_only_the_key_holder_can_renew_a_grant(whole: SigningSite, tmp_path: Path) -> None:
-    """Over HTTP, into the file; the publisher does so by itself, and another key's holder is refused."""
+    """The publisher renews the grant automatically over HTTP, and saves it to the key file."""
     file = tmp_path / "key.json"
     made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)
     file.write_text(json.dumps(made))

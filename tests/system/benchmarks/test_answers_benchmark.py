@@ -1,4 +1,4 @@
-"""The benchmark of answers runs with a scripted endpoint and with files, and resumes after a break."""
+"""The answers benchmark runs with a scripted endpoint or files, and resumes after an interruption."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The benchmarks of a folder's speed run at a tiny size, and give a figure. No figure is judged."""
+"""The folder benchmarks run at a tiny size and produce figures, whose values are not checked."""
 
 import sys
 
@@ -20,7 +20,7 @@ PARTS = {
         {"MEMORIES": 200, "OF_ONE": 20, "PEOPLE": 20, "_AT_ONCE": 100, "_ROUNDS": 2},
     ),
 }
-"""For each part of `make bench`, the name of a figure, and tiny values for the constants of its module."""
+"""Maps each part of `make bench` to a figure's name and tiny values for its constants."""
 
 
 @pytest.mark.parametrize("part", PARTS)

@@ -1,4 +1,4 @@
-"""The load itself: a few seconds of it on a server that it starts."""
+"""Run the load benchmark for a few seconds against its own server."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ pytestmark = pytest.mark.system
 
 
 def test_the_load_benchmark_runs_against_a_server_without_errors(tmp_path: Path) -> None:
-    """Several kinds of requests are answered, none refused, and the report says so; too short a run proves no more."""
     command = [sys.executable, "-m", "bench.load", "--minutes", "0.1", "--rate", "100", "--agents", "8"]
     command += ["--model", "hashing", "--report", str(tmp_path / "report")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

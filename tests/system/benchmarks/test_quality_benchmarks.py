@@ -105,7 +105,8 @@ def test_echoes_has_rows_of_each_group_and_misses_no_literal_echo(tmp_path):
     for cases in (ROOT / "bench/echoes").glob("*.jsonl"):
         write_files(tmp_path, {cases.name: cases.read_text("utf-8").splitlines()[0]})
     constants = {
-        "bench.echoes.histories.__file__": str(tmp_path / "histories.py"),  # Its cases are read from beside it.
+        # The case files are read from this module's folder.
+        "bench.echoes.histories.__file__": str(tmp_path / "histories.py"),
         "bench.echoes.languages._XQUAD": {"en": "English"},
         "bench.echoes.languages._EARLIER_TURNS": [0],
         "bench.echoes.languages._SOURCES": 2,

@@ -1,4 +1,4 @@
-"""The benchmarks of Kafka, Redis, Kvrocks and Qdrant run at a tiny size, and give a figure. No figure is judged."""
+"""The Kafka, Redis, Kvrocks and Qdrant benchmarks run at a tiny size. Their figures are not checked."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""The server's own limits hold on the chat route, and its metrics tell the model's failures from its own."""
+"""The server's limits apply to the chat route, and its metrics distinguish model failures from server failures."""
 
 import json
 import re

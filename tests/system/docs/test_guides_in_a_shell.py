@@ -1,4 +1,4 @@
-"""The guides' blocks that need a shell, a running server or a scripted model, as typed but for their addresses."""
+"""Run the guides' code blocks that need a shell, a server or a scripted model, changing only the addresses."""
 
 import asyncio
 import json
@@ -50,7 +50,7 @@ def run_shell(script):
 
 @contextmanager
 def start_command(command):
-    """Run a command that stays, and yield the lines of its output."""
+    """Start a long-running command, and yield its output lines."""
     arguments = ["/bin/sh", "-c", f"exec env {command}"]
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:

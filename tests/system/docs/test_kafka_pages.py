@@ -79,7 +79,7 @@ def move_folder(terminal, page, kafka, redis):
 
 
 def start_processes(terminal, page, worker_port, gateway_port):
-    """Start the gateway, and the worker with the port that the page on operations gives it."""
+    """Start the gateway, and start the worker on the port from the operations page."""
     with_port = Page("kafka/operations.md").take("HEALTH_PORT", {"9090": str(worker_port)}).code.strip()
     worker, gateway = join_lines(page.take("serve", {"mnemolog worker all --data ./worker": with_port}).code)
     terminal.start(worker)
@@ -133,7 +133,7 @@ def site(kafka, tmp_path_factory):
 
 @pytest.fixture
 def terminal(site, tmp_path, monkeypatch):
-    """Return a terminal with the site's variables, in an empty folder. What it starts ends with the test."""
+    """Return a terminal in an empty folder, with the site's variables. Its processes end with the test."""
     monkeypatch.chdir(tmp_path)
     with Terminal(monkeypatch) as terminal:
         yield terminal
@@ -165,7 +165,7 @@ def describe_turn(memory, user):
 
 
 def move_to_kafka(site):
-    """Return what the manual tells a reader to change in a program for a folder."""
+    """Return the changes that the manual prescribes for moving a program from a folder to Kafka."""
     memory, publisher = Page("pipeline/publish.md").take("inbox=True", site.address).code.splitlines()
     return {'memory = Memory("./memory")': memory, "publisher = memory.publisher()": publisher}
 
@@ -370,7 +370,7 @@ def test_the_security_page_works_as_typed(site, terminal, tmp_path):
     (tmp_path / "kafka-password").write_text("secret\n")
 
     with Page("kafka/security.md") as page:
-        page.take("keys authority")  # The site runs these two, and a test of its own the third.
+        page.take("keys authority")  # The site fixture runs these two blocks, and a separate test runs the third.
         page.take("SIGNED_TENANTS")
         page.take("kafka-acls.sh")
 
@@ -394,7 +394,7 @@ def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
         skip_or_fail(str(error))
 
     def take(page, script, values):
-        """Return a block with the command that Kafka's script consists of."""
+        """Return a block with Kafka's script replaced by the equivalent Java command."""
         return Page(page).take(script, {script: f"{java} {KAFKAS_TOOLS[script]}", KAFKA: site.servers} | values)
 
     group = f"{site.prefix}mnemolog.sequencer"
@@ -458,7 +458,7 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
         assert "erased completely" in capsys.readouterr().err
         assert "Gil rows on Sundays." in terminal.type(f"{show} --user gil --tenant acme")
 
-        # The other remedies, on a log that needs none. system/kafka/test_lost_facts.py tries them on damage.
+        # Run the other remedies on a healthy log. system/kafka/test_lost_facts.py tries them on a damaged one.
         terminal.run(page.take("projections status"))
         terminal.run(Page("privacy/audit.md").take("config rules"))
         assert_audit_passed(terminal.run(page.take("audit verify")))
@@ -527,7 +527,7 @@ def find_standbys(ports):
 def test_a_deployment_is_monitored_gets_a_standby_and_is_upgraded(site, terminal, tmp_path, monkeypatch):
     """The upgrade is to the same release. system/releases/test_rolling_upgrade.py comes from earlier ones."""
     with Page("kafka/operations.md") as page:
-        page.take("HEALTH_PORT")  # The site runs this, and a test of its own the next.
+        page.take("HEALTH_PORT")  # The site fixture runs this block, and a separate test runs the next.
         page.take("kafka-consumer-groups.sh")
         page.take("scan_iter")  # test_stores_page.py runs these two.
         page.take("QdrantClient")

@@ -1,4 +1,4 @@
-"""The manual's programs look into Redis, and into the Qdrant that `make stack` starts. That is the stand-in here."""
+"""Run the manual's programs that inspect Redis and Qdrant. A stand-in replaces the Qdrant of `make stack`."""
 
 import os
 import subprocess

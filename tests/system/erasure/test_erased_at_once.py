@@ -1,4 +1,4 @@
-"""Guarantee 7 on a running server: from the answer of an erasure on, no route gives a text of it to anybody."""
+"""Guarantee 7 on a running server: once an erasure is acknowledged, no route returns the erased text."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.system
 MANY = 2_500
 SECRET = "takes insulin twice a day"
 ASKED = "does ann have diabetes"
-"""What was searched about her before; a search of afterwards is counted anew, so it must ask for something else."""
+"""A query from before the erasure. Later searches are recorded again, so they must use different text."""
 ANN = {"agentID": "planner", "invokerID": "ann"}
 _AT_ONCE = 500
 

@@ -1,4 +1,4 @@
-"""An erasure does not wait for an inbox that is held up, and still takes exactly what was acknowledged before."""
+"""An erasure does not wait for a blocked inbox, yet covers exactly the records acknowledged before it."""
 
 import re
 import uuid
@@ -91,7 +91,7 @@ def test_guarantee_7_erasing_people_owners_and_conversations_covers_waiting_inbo
     metrics = {"url": "/metrics", "headers": {"authorization": "Bearer figures"}}
     until(lambda: "mnemolog_erasures_waiting 4.0" in stack.worker.http.get(**metrics).text, pause=0.5)
 
-    stack.gateway.stop()  # So it is the retention worker that finishes them.
+    stack.gateway.stop()  # This leaves the retention worker to finish the erasures.
     job.commit_transaction(60)
     http = stack.start("serve", "--no-auth").wait_ready().http
     kept = [

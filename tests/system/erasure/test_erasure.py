@@ -1,4 +1,4 @@
-"""After an erasure, no file of the data folder holds the text or its vector: guarantee 7, on a running server."""
+"""After an erasure, no file in a running server's folder contains the text or its vector (guarantee 7)."""
 
 from __future__ import annotations
 
@@ -24,16 +24,15 @@ _TIMEOUT = 300.0
 
 
 class Asked:
-    """A server that lets everyone in."""
+    """A server without authentication."""
 
     def __init__(self, data: Path) -> None:
-        """Start it."""
         self.data = data
         self._process = ServerProcess(data, "--no-auth")
         self._port = int(self._process.wait_ready().url.rsplit(":", 1)[1])
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request, which must be answered with success, and return what it says."""
+        """Send a request that must succeed, and return the response body."""
         connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
@@ -45,13 +44,12 @@ class Asked:
         return json.loads(raw) if raw else None
 
     def stop(self) -> None:
-        """End it."""
         self._process.stop()
 
 
 @pytest.fixture(scope="module")
 def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Asked]:
-    """Return a server without a grace, which embeds by hashing."""
+    """Return a server with no grace period and the hashing embedder."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MNEMOLOG_MODEL", "hashing")
         patch.setenv("MNEMOLOG_GRACE_DAYS", "0")
@@ -61,7 +59,7 @@ def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Asked]:
 
 
 def forms(text: str) -> dict[str, bytes]:
-    """Return the bytes of a text and of its vector: as the engine's segments hold it, and its log (CBOR)."""
+    """Return the bytes of a text, and of its vector as stored in segments and the CBOR log."""
     (vector,) = HashingEmbedder().embed([text])
     row = np.asarray(vector, dtype=np.float32)
     first = int(np.flatnonzero(row)[0])
@@ -70,13 +68,13 @@ def forms(text: str) -> dict[str, bytes]:
 
 
 def _cbor(number: float) -> bytes:
-    """Return a number as CBOR has it: in half the bytes where that loses nothing."""
+    """Encode a float as CBOR, using half precision if that is lossless."""
     half = struct.pack(">e", number)
     return b"\xf9" + half if struct.unpack(">e", half)[0] == number else b"\xfa" + struct.pack(">f", number)
 
 
 def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
-    """A memory, a message, an event, an owner, a session whose grace has passed: text and vector, within seconds."""
+    """Covers a memory, a message, an event, an owner, and a session past its grace period."""
     owner = {"agentID": "a", "invokerID": "b"}
     memory = ask("POST", "/v1/memories", {**owner, "content": TEXT, "metadata": {"note": TEXT}})["id"]
     ask("POST", "/v1/messages", {**owner, "messageGroup": "g", "role": "USER", "content": TEXT})
@@ -101,7 +99,6 @@ def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
 
 
 def test_guarantee_7_erasure_completes_on_a_server_that_is_never_idle(ask: Asked) -> None:
-    """Memories are added without a pause, so there is never a moment without work: within seconds all the same."""
     stop = threading.Event()
 
     def write() -> None:
@@ -125,7 +122,7 @@ def test_guarantee_7_erasure_completes_on_a_server_that_is_never_idle(ask: Asked
 
 
 def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
-    """Who searched his memories is told to auditors until he is erased; then neither they nor a file know the name."""
+    """Auditors can see who searched an owner's memories, but only until the owner is erased."""
     name = "an-invoker-who-leaves"
     owner = {"agentID": "a", "invokerID": name}
 

@@ -52,7 +52,7 @@ def site(request, sites, tmp_path_factory):
 
 
 class Person:
-    """Somebody with data of every kind; `secret` is in all of it."""
+    """A person with every kind of data, all containing `secret`."""
 
     def __init__(self, site):
         self.site, self.name, self.secret = site, f"person{uuid.uuid4().hex[:10]}", f"secret{uuid.uuid4().hex[:10]}"
@@ -113,7 +113,7 @@ def test_guarantee_7_a_person_is_erased_and_a_retry_spares_newer_data(site, entr
 def test_guarantee_7_a_killed_erasure_resumes_and_spares_newer_data(site, entry):
     ann = Person(site)
     site.kill_trigger.touch()
-    # Beside a folder's server, the server does a command's work and is killed. The command then finishes it alone.
+    # When a server owns the folder, it runs the command and is killed. The command then finishes the erasure itself.
     as_guest = entry == "cli" and type(site) is ServerSite
     assert (site.forget(entry, ann.name, "key") is not None) == as_guest
     assert not site.kill_trigger.exists()
@@ -245,7 +245,7 @@ def test_guarantee_7_a_receipt_is_valid_only_when_no_topic_contains_the_person(o
     event = {"specversion": "1.0", "id": "1", "source": "test", "type": record.headers["ce_type"]}
     event |= {"tenant": TENANT, "actor": "agent/test", "data": json.loads(record.value)}
     site.send("memory.inbox", ann.name, json.dumps(event).encode(), {}, 1)
-    asyncio.run(wait_forwarded(site.cluster, 90))  # Otherwise, the erasure might end after its answer.
+    asyncio.run(wait_forwarded(site.cluster, 90))  # Otherwise, the erasure might finish after the response.
     erased = site.forget("http", ann.name, "key")
     assert erased["erased"]["agents"] == 5, "with the one that used the inbox"
 

@@ -1,4 +1,4 @@
-"""Erasure on the distributed runtime, with the real worker process: rows, Redis' files, and the usage log on Kafka."""
+"""Erasure with a real worker process removes the rows, Redis's files and the usage records on Kafka."""
 
 from __future__ import annotations
 
@@ -25,10 +25,9 @@ NAME = "an-invoker-who-leaves"
 
 
 class Whole:
-    """One worker with every role and one gateway, which lets everyone in."""
+    """One worker with every role, and one gateway without authentication."""
 
     def __init__(self, kafka: Kafka, redis: RedisServer, folder: Path) -> None:
-        """Start them."""
         deployment = Deployment(kafka, redis, folder, (), redis_rewrite="1", grace_days="0")
         self.redis = redis
         self.environment = deployment.environment
@@ -40,7 +39,7 @@ class Whole:
         self._client = httpx.Client(base_url=self.gateway.wait_ready(TIMEOUT).url, trust_env=False, timeout=30)
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request, which must be answered with success."""
+        """Send a request that must succeed, and return the response body."""
         answer = self._client.request(method, path, json=body)
         assert answer.status_code < 300, answer.text
         return answer.json() if answer.content else None
@@ -52,16 +51,15 @@ class Whole:
         return json.loads(done.stdout)
 
     def files_with(self, text: str) -> set[str]:
-        """Return the files of Redis that hold a text; one that goes away meanwhile holds nothing."""
+        """Return the Redis files that contain a text, ignoring files that disappear."""
         return find_files(self.redis.folder, text.encode())
 
     def names_in_usage(self) -> list[str]:
-        """Return whose memories were searched or listed, of all that is told; the question itself names nobody."""
+        """Return the invoker of every usage record. This request itself names nobody."""
         records = self("GET", "/audit/usage")["records"]
         return [record["scope"].get("invoker", "") for record in records]
 
     def stop(self) -> None:
-        """End them."""
         self._client.close()
         self.gateway.stop()
         self.worker.stop()
@@ -69,14 +67,13 @@ class Whole:
 
 @pytest.fixture
 def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[Whole]:
-    """Return a deployment."""
     found = Whole(kafka, redis, tmp_path)
     yield found
     found.stop()
 
 
 def test_guarantee_7_an_erased_owner_is_removed_from_redis_its_files_and_the_usage_log(whole: Whole) -> None:
-    """Within seconds; what waits for the cleaner is told by the command, and the figures say that Redis is clean."""
+    """The status command reports what still awaits compaction, and the metrics show that Redis is clean."""
     owner = {"agentID": "a", "invokerID": NAME}
     whole("POST", "/v1/memories", {**owner, "content": TEXT})
     whole("POST", "/v1/memories", {"agentID": "a", "invokerID": "stays", "content": "likes tea"})

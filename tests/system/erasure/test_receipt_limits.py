@@ -1,4 +1,4 @@
-"""A receipt says what could not be looked at: a Redis without rewrites, a tiered topic, an inbox that is hidden."""
+"""A receipt lists what could not be checked: a Redis without rewrites, a tiered topic or a hidden inbox."""
 
 import asyncio
 from dataclasses import replace

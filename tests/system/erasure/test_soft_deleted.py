@@ -17,7 +17,7 @@ TEXT = "what the session said"
 
 
 class Served:
-    """A data folder and the server on it, which lets everyone in."""
+    """A data folder and its server, without authentication."""
 
     def __init__(self, data: Path) -> None:
         self._data = data
@@ -28,13 +28,12 @@ class Served:
         self.http = httpx.Client(base_url=self._process.wait_ready().url, trust_env=False, timeout=60)
 
     def restart(self, *, kill: bool) -> None:
-        """End the server, in order or with -9, and start another."""
+        """Stop or kill the server, and start another."""
         (self._process.kill if kill else self._process.stop)()
         self.http.close()
         self._start()
 
     def stop(self) -> None:
-        """End it."""
         self.http.close()
         self._process.stop()
 
@@ -49,13 +48,13 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
 
 
 def bodies(operation: dict[str, Any]) -> Any:
-    """Return the example of an operation's body, as its own document gives it."""
+    """Return the example request body from an operation's OpenAPI description."""
     content = operation.get("requestBody", {}).get("content", {}).get("application/json", {})
     return content.get("example")
 
 
 def hidden(http: httpx.Client, space: str, session: str) -> None:
-    """Expect 404 of every route that names the session, and of every list that it is not in it."""
+    """Check that every route for the session returns 404, and that no list includes it."""
     paths = http.get("/openapi.json").json()["paths"]
     tried = 0
     for route, methods in paths.items():
@@ -75,7 +74,7 @@ def hidden(http: httpx.Client, space: str, session: str) -> None:
 
 
 def test_guarantee_7_a_soft_deleted_session_is_unreadable_through_every_route(served: Served) -> None:
-    """At once, after a restart, after `kill -9`; and writes repeated under their keys bring nothing back."""
+    """Checked immediately, after a restart and after `kill -9`. Retried writes must not restore it."""
     space = served.http.post("/api/v2/memory/new/", json={}).json()["memorySpaceId"]
     sessions = f"/api/v2/memory/{space}/sessions/"
     new = {"participants": ["p"], "description": f"says {TEXT}", "deduplicationKey": "k"}

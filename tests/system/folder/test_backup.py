@@ -1,4 +1,4 @@
-"""A backup is taken while the server writes, and a server goes on from it."""
+"""A backup taken during writes can be restored and served."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _OWNER = {"agentID": "a", "invokerID": "b"}
 
 
 def ask(port: int, method: str, path: str, body: Any = None) -> Any:
-    """Send a request, which must be answered with success, and return what it says."""
+    """Send a request that must succeed, and return the response body."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(method, path, None if body is None else json.dumps(body))
@@ -33,7 +33,7 @@ def ask(port: int, method: str, path: str, body: Any = None) -> Any:
 
 
 def run(*arguments: str | Path) -> str:
-    """Run a command of the command line, which must succeed, and return what it printed."""
+    """Run a CLI command that must succeed, and return its output."""
     done = subprocess.run(
         [sys.executable, "-m", "mnemolog.runtime.cli", *map(str, arguments)],
         capture_output=True,
@@ -47,7 +47,7 @@ def run(*arguments: str | Path) -> str:
 def test_a_backup_taken_during_writes_contains_all_acknowledged_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Everything acknowledged before it began is in it, what was erased after is not restored; a server searches it."""
+    """Data erased after the backup is not restored."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     data, backup, new = tmp_path / "data", tmp_path / "backup", tmp_path / "new"
     acknowledged: list[str] = []

@@ -1,8 +1,8 @@
-"""A disk that is full, read-only or damaged, and a vector folder that is half there, under a real server.
+"""A real server on a full, read-only or damaged disk, or with an incomplete vector folder.
 
-Each is a clear error or a clean recovery; what was acknowledged is there afterwards, or the server does not start. The
-servers embed by hashing; a full disk is played by a limit on the size of the server's files (`RLIMIT_FSIZE`), which
-SQLite meets as a write that fails, and a read-only one by permissions that the server's process cannot override.
+Each fault gives a clear error or a clean recovery: either the acknowledged data survives or the server refuses to
+start. The servers use the hashing embedder. `RLIMIT_FSIZE` simulates a full disk by making SQLite's writes fail, and
+file permissions simulate a read-only one.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PAGE = 4_096
 
 
 class Kept(NamedTuple):
-    """A stopped server's folder, to be copied, and who may read it."""
+    """A stopped server's folder to copy, and a token for it."""
 
     data: Path
     token: str
@@ -68,7 +68,7 @@ def data(kept: Kept, tmp_path: Path) -> Path:
 
 
 def refused(data: Path, prefix: list[str] | None = None) -> str:
-    """Start a server that must not start; return what it says, which must be no traceback."""
+    """Check that a server refuses to start without a traceback, and return its error output."""
     command = [*(prefix or []), *COMMAND, str(data)]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
     assert done.returncode == 1, done
@@ -81,7 +81,7 @@ def refused(data: Path, prefix: list[str] | None = None) -> str:
 
 
 def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -> None:
-    """Writes are refused with the reason, reads go on, `/health/ready` tells; with room again all goes on."""
+    """Reads continue, `/health/ready` reports the problem, and writes resume once there is room."""
     server = ServerProcess(tmp_path / "data").wait_ready()
     try:
         api = api_of(server)
@@ -120,7 +120,6 @@ def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -
 
 @pytest.mark.parametrize("what", ["folder", "file"])
 def test_a_read_only_disk_stops_the_start_with_advice(data: Path, what: str) -> None:
-    """The server does not start, and says what to look at."""
     prefix: list[str] = []
     if os.geteuid() == 0:
         if shutil.which("setpriv") is None:
@@ -142,17 +141,16 @@ def test_a_read_only_disk_stops_the_start_with_advice(data: Path, what: str) -> 
 
 
 def cut_in_half(file: Path) -> None:
-    """Take the second half off."""
     os.truncate(file, file.stat().st_size // 2)
 
 
 def cut_a_little(file: Path) -> None:
-    """Take a part of the last page off, which SQLite reads as zeros."""
+    """Remove part of the last page, which SQLite then reads as zeros."""
     os.truncate(file, file.stat().st_size - 100)
 
 
 def overwrite_the_head(file: Path) -> None:
-    """Write something else where the format is named."""
+    """Overwrite the file's format header."""
     with file.open("r+b") as opened:
         opened.write(b"something else")
 
@@ -162,7 +160,7 @@ def overwrite_the_head(file: Path) -> None:
     ids=["half", "tail", "head", "empty", "gone"],
 )  # fmt: skip
 def test_a_damaged_file_is_never_served(data: Path, damage: Callable[[Path], None]) -> None:
-    """Cut short, overwritten, emptied or gone: it is not taken for a new folder, and the way out is named."""
+    """A truncated, overwritten, empty or missing file must not be mistaken for a new folder."""
     damage(data / "mnemolog.db")
     said = refused(data)
     assert "mnemolog.db cannot be read" in said
@@ -171,7 +169,7 @@ def test_a_damaged_file_is_never_served(data: Path, damage: Callable[[Path], Non
 
 @pytest.mark.parametrize("seed", range(2))
 def test_damaged_pages_never_cause_silently_incomplete_results(data: Path, kept: Kept, seed: int) -> None:
-    """It is refused at the start, or each read gives all that was acknowledged or an error; a crash has its reason."""
+    """Either the start fails, or each read returns all acknowledged data or an error."""
     dice = random.Random(seed)
     file = data / "mnemolog.db"
     with file.open("r+b") as opened:
@@ -198,7 +196,7 @@ def test_damaged_pages_never_cause_silently_incomplete_results(data: Path, kept:
 @pytest.mark.parametrize("damage", [cut_in_half, lambda file: file.write_bytes(b"?" * 100), Path.unlink],
                          ids=["half", "other", "gone"])  # fmt: skip
 def test_a_partly_damaged_vector_folder_is_refilled(data: Path, kept: Kept, damage: Callable[[Path], None]) -> None:
-    """Each second of its files cut, overwritten or gone: search finds all again, from the log."""
+    """Every second file is truncated, overwritten or deleted."""
     files = sorted(path for path in (data / "vectors").rglob("*") if path.is_file() and path.stat().st_size)
     assert files
     for path in files[::2]:

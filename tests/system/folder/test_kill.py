@@ -1,6 +1,6 @@
-"""A real server, a real folder, real signals: what has been acknowledged survives `kill -9`, once (guarantee 9).
+"""Acknowledged writes to a real server survive `kill -9` exactly once (guarantee 9).
 
-The servers embed by hashing, so that a start takes a second; nothing else is different from production.
+The servers use the hashing embedder to start quickly. Everything else matches production.
 """
 
 from __future__ import annotations
@@ -38,24 +38,23 @@ COMMAND = [sys.executable, "-m", "mnemolog.runtime.cli"]
 
 
 class Answer(NamedTuple):
-    """What the server said."""
+    """A response from the server."""
 
     status: int
     body: Any
 
 
 class Client:
-    """One connection at a time to a server that may be away, and a new one to each that is started."""
+    """An HTTP client that reconnects after the server restarts."""
 
     def __init__(self, serving: Serving, authorization: str) -> None:
-        """Take whose client it is, and the header that lets in."""
         self._serving = serving
         self._start = serving.starts
         self.authorization = authorization
         self._connection: http.client.HTTPConnection | None = None
 
     def __call__(self, method: str, path: str, body: Any = None, key: str | None = None) -> Answer:
-        """Send a request. Raises one of `BROKEN` if no answer comes; the server may have done it all the same."""
+        """Send a request. Raises one of `BROKEN` without a response, though the server may have processed it."""
         headers = {"Authorization": self.authorization} | ({"Idempotency-Key": key} if key else {})
         if self._start != self._serving.starts:
             self.close()
@@ -73,7 +72,6 @@ class Client:
         return Answer(answer.status, json.loads(raw) if raw else None)
 
     def close(self) -> None:
-        """Hang up."""
         if self._connection:
             self._connection.close()
             self._connection = None
@@ -81,7 +79,7 @@ class Client:
 
 @dataclass
 class Serving:
-    """A data folder and the server on it, which comes and goes, always at the same address."""
+    """A data folder and its server, which always restarts at the same address."""
 
     folder: Path
     data: Path = field(init=False)
@@ -91,19 +89,17 @@ class Serving:
     clients: list[Client] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        """Start the first time."""
         self.data = self.folder / "data"
         self.start()
 
     def start(self) -> None:
-        """Start the server; it takes writes and reads from now on."""
+        """Start the server and wait until it accepts requests."""
         port = urlsplit(self.url).port or 0 if self.url else 0
         self.process = ServerProcess(self.data, port=port)
         self.url = self.process.url
         self.starts += 1
 
     def connect(self) -> http.client.HTTPConnection:
-        """Return a new connection."""
         return http.client.HTTPConnection(urlsplit(self.url).netloc, timeout=20)
 
     def crash(self) -> None:
@@ -112,7 +108,7 @@ class Serving:
         self.start()
 
     def operate(self, *arguments: str) -> Any:
-        """Run a command of the operator's on the folder."""
+        """Run an operator command on the folder."""
         return run_json(*arguments, "--data", str(self.data))
 
     def datarobot(self, tenant: str = "acme", user: str = "ann") -> Client:
@@ -126,11 +122,11 @@ class Serving:
         return self.client(f"Bearer {self.access(made)}")
 
     def again(self, client: Client) -> Client:
-        """Return another connection of the same caller."""
+        """Return a new client with the same credentials."""
         return self.client(client.authorization)
 
     def client(self, authorization: str) -> Client:
-        """Return a client that says this."""
+        """Return a client with this authorization header."""
         self.clients.append(Client(self, authorization))
         return self.clients[-1]
 
@@ -149,7 +145,7 @@ class Serving:
         return (self.folder / "server.log").read_text()
 
     def replayed(self) -> int:
-        """Return how many records the starts have replayed in all; a start that replays none does not log it."""
+        """Return the total number of facts replayed at startup, according to the log."""
         return sum(map(int, re.findall(r"replayed (\d+) facts", self.log())))
 
 
@@ -161,7 +157,7 @@ def serving(tmp_path: Path) -> Iterator[Serving]:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
-    """Return a server for the tests that leave it alone."""
+    """Return a shared server for the tests that do not stop it."""
     yield from _served(tmp_path_factory.mktemp("shared"))
 
 
@@ -193,7 +189,6 @@ def space_and_session(api: Client) -> str:
 
 
 def event(content: str) -> dict[str, Any]:
-    """Return an event."""
     return {"body": {"content": content}, "emitter": {"type": "user", "id": "ann"}}
 
 
@@ -239,7 +234,7 @@ def in_files(data: Path, text: bytes) -> list[str]:
 
 @dataclass
 class Load:
-    """Writers on threads, and what was acknowledged to them: (session, sequence id) and memory id → content."""
+    """Writer threads, and the events and memories that were acknowledged to them."""
 
     stop: threading.Event = field(default_factory=threading.Event)
     events: dict[str, dict[int, str]] = field(default_factory=lambda: defaultdict(dict))
@@ -281,7 +276,7 @@ class Load:
         return len(self.memories) + sum(len(known) for known in list(self.events.values()))
 
     def goes_on(self, more: int) -> None:
-        """Wait until so many more writes have been acknowledged, on however slow a machine."""
+        """Wait until `more` additional writes have been acknowledged."""
         goal = self.count() + more
         until(lambda: self.count() >= goal, explain=lambda: self.failures)
 
@@ -293,7 +288,7 @@ class Load:
         assert self.failures == []
 
     def acknowledged(self, answer: Answer, status: int) -> bool:
-        """Tell whether an answer acknowledges; one that says the server is stopping does not."""
+        """Return whether a response is an acknowledgement rather than a server error."""
         if answer.status in {500, 503, 504}:
             return False
         assert answer.status == status, answer
@@ -338,7 +333,7 @@ class Load:
         return write
 
     def remember(self, api: Client, *, keyed: bool) -> Callable[[str], bool]:
-        """Return a writer of memories, who reads each one back at once (guarantee 5)."""
+        """Return a writer that reads each memory back immediately (guarantee 5)."""
 
         def write(text: str) -> bool:
             answer = api("POST", "/v1/memories", memory(text), key=text if keyed else None)
@@ -354,9 +349,9 @@ class Load:
 
 
 def test_guarantee_9_ten_kills_under_load_neither_lose_nor_duplicate_acknowledged_writes(serving: Serving) -> None:
-    """Each acknowledged event and memory is there once, under its number, and what was repeated with its key is too.
+    """Each acknowledged or retried write is stored exactly once, under its original number.
 
-    Sequence ids are gapless, batches whole; log and views are sound.
+    Sequence ids have no gaps, batches are complete, and the log and views verify.
     """
     api, keeper = serving.datarobot(), serving.sap()
     sessions = [space_and_session(api) for _ in range(3)]
