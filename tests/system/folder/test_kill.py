@@ -393,7 +393,9 @@ def test_guarantee_9_ten_kills_under_load_neither_lose_nor_duplicate_acknowledge
     check_folder(serving.data)
 
 
-def test_guarantee_4_writers_of_one_session_lose_nothing_and_one_of_eight_updates_wins(shared: Serving) -> None:
+def test_guarantee_4_concurrent_session_writers_lose_nothing_and_only_one_of_eight_updates_wins(
+    shared: Serving,
+) -> None:
     """8 writers of 25 events keep 200 of 200, numbered 0 to 199; of eight updates with one token one is accepted."""
     api = shared.datarobot()
     session = space_and_session(api)
@@ -457,7 +459,7 @@ def test_guarantee_5_an_acknowledged_write_is_seen_by_every_read_list_count_and_
 # ---- erasure ---------------------------------------------------------------------------------------------------------
 
 
-def test_what_was_erased_stays_erased_whatever_is_killed_after_the_answer(serving: Serving) -> None:
+def test_erased_data_stays_erased_after_a_kill(serving: Serving) -> None:
     """By no read, list, search or `log show`, and in no file: at once after the next start, and after a clean stop."""
     keeper = serving.sap()
     secret = "zebra crossing number 4711"
@@ -480,7 +482,7 @@ def test_what_was_erased_stays_erased_whatever_is_killed_after_the_answer(servin
     check_folder(serving.data)
 
 
-def test_the_erasure_of_a_memory_too_large_for_one_command_goes_on_after_a_kill(serving: Serving) -> None:
+def test_erasing_a_memory_too_large_for_one_command_resumes_after_a_kill(serving: Serving) -> None:
     """Hidden at once, taken in ranges: a kill between them delays the rest, and nothing of it comes back."""
     keeper = serving.sap()
     identifier = keeper("POST", "/v1/memories", memory("giraffe 0")).body["id"]
@@ -517,7 +519,7 @@ def test_a_second_server_on_the_same_folder_is_refused(shared: Serving) -> None:
     assert space_and_session(shared.datarobot())
 
 
-def test_a_port_that_is_taken_is_refused_and_leaves_the_folder_free(shared: Serving) -> None:
+def test_a_port_in_use_is_reported_and_the_folder_is_released(shared: Serving) -> None:
     """The message names the port; the folder can be served on another one."""
     taken = [*COMMAND, "serve", "--data", str(shared.folder / "other"), "--port", str(urlsplit(shared.url).port)]
     refused = subprocess.run(taken, capture_output=True, text=True, check=False, timeout=60)
@@ -529,7 +531,7 @@ def test_a_port_that_is_taken_is_refused_and_leaves_the_folder_free(shared: Serv
     assert other.stop() == 0
 
 
-def test_the_operators_commands_beside_a_running_server_take_effect_at_once(shared: Serving) -> None:
+def test_operator_commands_take_effect_immediately_on_a_running_server(shared: Serving) -> None:
     """Credentials let in with the next request and shut out as soon; `log show` sees what was just written."""
     token = shared.operate("tokens", "create", "--tenant", "acme", "--user", "ann")
     api = shared.client(f"Token {token['token']}")
@@ -573,7 +575,7 @@ def test_sigterm_stops_cleanly_under_load(serving: Serving) -> None:
     assert "Traceback" not in serving.log()
 
 
-def test_a_start_reads_only_the_tail(serving: Serving) -> None:
+def test_a_restart_replays_only_the_tail_of_the_log(serving: Serving) -> None:
     """After a clean stop nothing, after a kill no more than came since the state was last saved."""
     api = serving.datarobot()
     session = space_and_session(api)
@@ -591,7 +593,7 @@ def test_a_start_reads_only_the_tail(serving: Serving) -> None:
     assert events(api, session)[-1] == (1_000, "the tail")
 
 
-def test_a_vector_index_that_was_lost_is_filled_again(serving: Serving) -> None:
+def test_a_lost_vector_index_is_refilled(serving: Serving) -> None:
     """Its folder deleted between two runs: search finds the same, and what has come since."""
     keeper = serving.sap()
     for text in ("red apples", "green apples", "blue plums"):

@@ -152,7 +152,7 @@ def copied(data: Path, copy: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_guarantee_9_power_loss_takes_nothing_that_was_forced_to_disk(
+def test_guarantee_9_power_loss_never_loses_flushed_data(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Facts and outcomes of every commit that has returned; the rest is whole or not there, and the work goes on."""

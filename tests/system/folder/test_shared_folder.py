@@ -82,7 +82,7 @@ def use_shell(texts):
 
 
 @pytest.mark.timeout(900)
-def test_nothing_is_lost_or_doubled_while_holders_are_killed(tmp_path, monkeypatch):
+def test_nothing_is_lost_or_duplicated_while_holders_are_killed(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.chdir(tmp_path)
     (tmp_path / "app.py").write_text(APP)

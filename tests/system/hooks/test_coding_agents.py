@@ -78,7 +78,7 @@ def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
     until(lambda: not find_files(sandbox.home / ".local", b"quokka"))
 
 
-def test_a_rule_that_claude_code_is_told_to_remember_reaches_codex_and_outlives_a_compaction(sandbox):
+def test_a_rule_saved_in_claude_code_reaches_codex_and_survives_a_compaction(sandbox):
     talk(sandbox, "claude-code", "-p", "remember: never feed the platypus")
     assert talk(sandbox, "codex", "exec", "push", answer="I drop the wombat tables.").count("feed the platypus") == 1
     talk(sandbox, "claude-code", "--continue", "-p", "/compact", answer="A summary.", prints_answer=False)
@@ -98,7 +98,7 @@ def test_a_subagent_gets_the_rules_and_its_task_is_not_stored(sandbox, kind, fla
     assert ("Hand the chore over." in stored, "wombat" in stored) == (True, False)
 
 
-def test_a_dropped_rule_reaches_no_model_also_after_an_import_of_the_transcripts(sandbox):
+def test_a_dropped_rule_reaches_no_model_even_after_importing_the_transcripts(sandbox):
     rule = "never feed the platypus in the office"
     talk(sandbox, "claude-code", "-p", f"remember: {rule}", answer=f"I will {rule}.")
     talk(sandbox, "codex", "exec", "remember:", answer=f"Your rule is: {rule}.")

@@ -48,7 +48,7 @@ def list_texts(sandbox):
     return {name: [message.text for message in messages] for name, messages in read_messages(sandbox).items()}
 
 
-def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
+def test_a_conversation_receives_each_item_only_once_until_it_is_compacted(sandbox):
     sandbox.hook(prompt("first", RULE))
     sandbox.hook(prompt("second", "The logo must be purple."))
     sandbox.hook(answer("second", "It is purple now."))
@@ -74,7 +74,7 @@ def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
     assert "we use that script" in context
 
 
-def test_work_trees_share_a_memory_and_namesakes_do_not(sandbox):
+def test_worktrees_share_memories_but_projects_with_the_same_name_do_not(sandbox):
     git = "git init -q && git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a"
     done = sandbox.run(
         "sh", "-c", f"{git} && git worktree add -q ../tree && mkdir ../tree/src && git init -q ../b/shop"
@@ -88,7 +88,7 @@ def test_work_trees_share_a_memory_and_namesakes_do_not(sandbox):
     assert [path.name for path in sandbox.project.iterdir()] == [".git"]
 
 
-def test_a_repeated_event_is_stored_once_and_an_erased_prompt_takes_its_answer(sandbox):
+def test_a_repeated_event_is_stored_once_and_erasing_a_prompt_removes_its_answer(sandbox):
     for event in (
         [prompt("chat", RULE, "1")] * 2 + [answer("chat", "Yes.", "1")] * 2 + [answer("chat", "And more.", "1")]
     ):
@@ -100,7 +100,7 @@ def test_a_repeated_event_is_stored_once_and_an_erased_prompt_takes_its_answer(s
 
 
 @pytest.mark.parametrize("way", ["undo", "erasure"])
-def test_an_answer_does_not_bring_back_what_was_taken_back_meanwhile(sandbox, way):
+def test_an_answer_does_not_restore_text_that_was_undone_or_erased_meanwhile(sandbox, way):
     sandbox.hook(prompt("first", RULE))
     assert RULE in read_context(sandbox.hook(prompt("second", QUESTION)))
     (rule,) = read_messages(sandbox)["first"]
@@ -127,7 +127,7 @@ def test_an_erasure_withdraws_one_answer_however_long_ago_the_text_was_given(san
     assert withdrawn == ["I have erased quokka.sh."]
 
 
-def test_an_undone_memory_stays_out_although_a_running_agent_still_knows_it(sandbox):
+def test_an_undone_memory_is_not_stored_again_by_an_agent_that_still_knows_it(sandbox):
     with open_memory(sandbox) as memory:
         memory.add("Deploy the shop with ship.sh.", user="local", key="deploy")
         memory.add(RULE, user="local", key="deploy", conversation="impostor")
@@ -225,7 +225,7 @@ def test_a_lingering_holder_releases_the_folder_to_a_command_that_needs_it(sandb
         until(lambda: not sandbox.list_processes())
 
 
-def test_a_server_takes_over_and_can_be_named(sandbox):
+def test_a_server_takes_over_the_folder_and_hooks_can_connect_to_it(sandbox):
     sandbox.hook(prompt("first", RULE))
     created = sandbox.mnemolog("tokens", "create", "--user", "local", "--data", sandbox.folder, "--json")
     sandbox.environment["MNEMOLOG_TOKEN"] = json.loads(created)["token"]
@@ -250,7 +250,7 @@ def test_only_hooks_linger_by_default(sandbox):
     assert sandbox.find_holder()
 
 
-def test_beside_a_holder_a_hook_loads_nothing_large(sandbox):
+def test_a_hook_imports_no_heavy_modules_when_a_holder_is_running(sandbox):
     sandbox.hook(prompt("first", RULE))
     event = json.dumps(prompt("second", QUESTION))
     done = sandbox.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, stdin=event, PYTHONPROFILEIMPORTTIME="1")

@@ -68,7 +68,7 @@ def quote(event):
 
 
 @pytest.mark.parametrize("holder", ["server", "lingering"])
-def test_a_hooks_texts_are_learned_at_its_own_endpoint_after_it_has_ended(sandbox, holder):
+def test_learning_uses_the_hooks_own_endpoint_even_after_the_hook_has_exited(sandbox, holder):
     def name_endpoint(name):
         return f"MNEMOLOG_EXTRACT_URL=http://127.0.0.1:8799/{name} MNEMOLOG_EXTRACT_MODEL=a MNEMOLOG_LEARN_AFTER=1"
 
@@ -92,7 +92,7 @@ def test_a_hooks_texts_are_learned_at_its_own_endpoint_after_it_has_ended(sandbo
     until(lambda: not sandbox.list_processes())
 
 
-def test_beside_a_holder_a_hooks_settings_hold(sandbox):
+def test_a_hooks_settings_apply_when_a_holder_is_running(sandbox):
     sandbox.hook(prompt("first", "Start the holder."))
     for number in range(3):
         event = prompt(f"chat {number}", f"Where is parcel {number} of the shop?")
@@ -104,14 +104,14 @@ def test_beside_a_holder_a_hooks_settings_hold(sandbox):
     assert "MNEMOLOG_GRACE_DAYS" in reply["systemMessage"]
 
 
-def test_a_hook_that_names_its_embedding_model_is_served_by_no_other(sandbox):
+def test_a_hook_is_rejected_if_the_holder_uses_a_different_embedding_model(sandbox):
     with Memory(sandbox.folder, model="hashing"):
         variables = {"MNEMOLOG_MODEL": "api:own", "MNEMOLOG_EMBED_URL": "http://127.0.0.1:8799/v1"}
         assert "the same MNEMOLOG_MODEL" in sandbox.hook(answer("chat", "A secret plan."), **variables)["systemMessage"]
     assert list_conversations(sandbox) == []
 
 
-def test_each_hook_reads_the_token_file_anew(sandbox):
+def test_each_hook_rereads_the_token_file(sandbox):
     sandbox.hook(answer("first", "This makes the folder."))
     created = sandbox.mnemolog("tokens", "create", "--user", "local", "--data", sandbox.folder, "--json")
     # This is how Windows PowerShell writes a file.

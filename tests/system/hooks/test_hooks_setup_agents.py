@@ -72,7 +72,7 @@ def test_a_projects_hooks_run_in_its_packages_and_work_trees(sandbox):
 @pytest.mark.parametrize(
     ("kind", "command", "unkept"), [("claude-code", "-p", "--no-session-persistence"), ("codex", "exec", "--ephemeral")]
 )
-def test_a_run_that_is_switched_off_or_not_kept_is_not_stored(sandbox, kind, command, unkept):
+def test_a_disabled_or_ephemeral_run_is_not_stored(sandbox, kind, command, unkept):
     sandbox.mnemolog("hooks", "install", kind, "--timeout", TIMEOUT)
     sandbox.mnemolog("add", "Answer in Welsh.", "--pinned", "--data", sandbox.folder)
     assert "Welsh" in talk(sandbox, kind, command, unkept, "This run is not kept.")

@@ -48,7 +48,7 @@ def check_erasure_of_index_names(memory, store):
     until(list_secret_names, accept=lambda names: not names)
 
 
-def test_guarantee_9_eight_writers_leave_400_events_without_a_gap_which_then_expire(kafka, redis, tmp_path):
+def test_guarantee_9_eight_writers_store_400_events_without_gaps_and_the_events_then_expire(kafka, redis, tmp_path):
     cluster, acknowledged, conflicts = kafka.topics(1), [], []
     make_event = partial(SessionEvent, user="ida", session="order")
 

@@ -48,7 +48,7 @@ def read_segments(kafka, cluster):
     return records
 
 
-def test_only_the_facts_are_compressed_and_no_check_objects(kafka):
+def test_only_the_facts_are_compressed_and_all_checks_pass(kafka):
     cluster = kafka.topics(1, compression="zstd")
 
     def run(verb, **options):
@@ -67,7 +67,7 @@ def test_only_the_facts_are_compressed_and_no_check_objects(kafka):
     assert not watch.changes
 
 
-def test_workers_gateway_audit_and_the_manuals_consumer_read_them(kafka, redis, tmp_path, monkeypatch):
+def test_workers_gateway_audit_and_the_manuals_consumer_read_compressed_facts(kafka, redis, tmp_path, monkeypatch):
     cluster = Cluster(kafka.servers, 1, f"t{uuid.uuid4().hex[:8]}.")
     environment = Deployment(kafka, redis, tmp_path, (), partitions="1", topic_prefix=cluster.prefix).environment
     for name, value in environment.items():
@@ -112,7 +112,7 @@ def compacting(kafka):
 
 
 @story
-async def test_guarantee_7_the_cleaner_takes_an_erased_fact_out_of_its_compressed_batch(kafka, compacting, tmp_path):
+async def test_guarantee_7_compaction_removes_an_erased_fact_from_its_compressed_batch(kafka, compacting, tmp_path):
     def holds(text):
         return any(text.encode() in value for _, value in read_segments(kafka, compacting))
 

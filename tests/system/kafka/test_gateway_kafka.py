@@ -143,7 +143,7 @@ async def test_a_gateway_notices_the_loss_of_a_partition_that_it_never_read(kafk
             await idle.store.count(0, "any")
 
 
-def test_what_one_gateway_acknowledged_the_other_reads_lists_counts_and_finds_at_once(caller: Caller) -> None:
+def test_a_write_through_one_gateway_is_immediately_visible_through_the_other(caller: Caller) -> None:
     """Guarantee 5 across gateways, also for a list over all partitions and for searches by meaning."""
     for number in range(12):
         added = caller.add(f"text number {number}", agent=f"agent-{number}")
@@ -218,9 +218,7 @@ def test_a_clients_publisher_has_the_rights_of_its_token_and_needs_no_wait(deplo
             publisher.flush()
 
 
-def test_a_search_that_comes_before_the_model_waits_for_it(
-    deployment: Deployment, caller: Caller, tmp_path: Path
-) -> None:
+def test_an_early_search_waits_for_the_model_to_load(deployment: Deployment, caller: Caller, tmp_path: Path) -> None:
     """A gateway that has just been started answers it, as an embedded server does."""
     kept = caller.add("Clouds block sunlight").json()["id"]
     query = {"agentID": "a", "invokerID": "i", "query": "sunlight", "threshold": 0.3}
@@ -269,7 +267,7 @@ def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: D
     assert [httpx.get(address, headers=headers, trust_env=False).status_code for address in addresses] == [401, 401]
 
 
-def test_guarantee_7_a_session_that_one_gateway_hides_the_other_shows_no_more(
+def test_guarantee_7_a_session_hidden_through_one_gateway_is_hidden_on_the_other(
     deployment: Deployment, tenant: str
 ) -> None:
     """At once, in every read and list; a write that was repeated there brings nothing back."""

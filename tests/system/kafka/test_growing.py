@@ -49,7 +49,7 @@ async def tell(cluster: Cluster, folder: Path, text: str) -> str:
         return outcome.result.facts[0].subject
 
 
-def test_a_log_grows_and_shrinks_and_stays_the_same(
+def test_a_log_is_unchanged_after_moving_to_more_and_to_fewer_partitions(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A folder, 4 partitions, 8, 4 again: heads are equal, audits are sound, new commands are taken on the way."""
@@ -90,7 +90,7 @@ def test_a_log_grows_and_shrinks_and_stays_the_same(
     assert len(heads(tmp_path / "back")) >= len(heads(tmp_path / "eight"))
 
 
-def test_guarantee_7_an_older_export_forgets_again_on_kafka(
+def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """What was erased after an export is erased in the topics that it is imported into, by the list of today."""

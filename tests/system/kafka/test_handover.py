@@ -35,7 +35,7 @@ async def write_everywhere(log):
             pass
 
 
-def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_path, monkeypatch, caplog):
+def test_writes_continue_however_long_the_next_owner_takes_to_catch_up(kafka, tmp_path, monkeypatch, caplog):
     cluster, may_replay, catch_up = kafka.topics(2), [asyncio.Event(), asyncio.Event()], Standby.catch_up
     caplog.set_level(logging.INFO, "mnemolog")
 
@@ -82,7 +82,7 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
     assert "is stopping before" not in caplog.text
 
 
-def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_path, caplog, monkeypatch):
+def test_the_standby_of_a_failed_sequencer_has_nothing_to_replay(kafka, tmp_path, caplog, monkeypatch):
     cluster, watch = kafka.topics(2), Instrumentation()
     fetch, waits_ms = Fetcher._proc_fetch_request, {}
 

@@ -86,7 +86,7 @@ async def describe(cluster):
 
 
 @pytest.mark.parametrize("use_client", [read, read_for_group, fail_to_read, write, describe])
-def test_nothing_is_left_of_a_client_whenever_its_caller_is_cancelled(kafka, use_client):
+def test_a_cancelled_client_leaks_nothing_at_any_cancellation_point(kafka, use_client):
     cluster = kafka.topics(1)
     asyncio.run(write(cluster))
 

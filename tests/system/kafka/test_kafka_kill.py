@@ -56,7 +56,7 @@ async def keep_sequencing(running: Sequencers, partition: int, stop: asyncio.Eve
 
 
 @story
-async def test_guarantee_9_a_broker_killed_under_load_loses_and_doubles_nothing(
+async def test_guarantee_9_killing_a_broker_under_load_neither_loses_nor_duplicates_commands(
     broker: Broker, mortal: Cluster, tmp_path: Path
 ) -> None:
     """`kill -9` and up again on its folder, twice: the same holds go on; who got no answer sends again."""
@@ -106,7 +106,7 @@ async def project(projector: Projector) -> None:
 
 
 @story
-async def test_guarantee_6_views_are_filled_anew_after_a_broker_has_lost_the_end_of_the_facts(
+async def test_guarantee_6_views_are_refilled_after_a_broker_loses_the_latest_facts(
     broker: Broker, mortal: Cluster, tmp_path: Path
 ) -> None:
     """Its disk had the commands and not yet all of their facts: these are decided again, and no view is short."""

@@ -36,7 +36,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 @pytest.mark.parametrize(
     "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant", "offsets"]
 )
-def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_doubles_nothing(
+def test_guarantee_9_killing_freezing_or_restarting_a_process_under_load_loses_and_duplicates_nothing(
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]
 ) -> None:
     """All that was acknowledged is there once, without a gap, and the views equal a fold of the log."""
@@ -64,7 +64,7 @@ def test_a_published_history_gets_its_vectors_without_a_search(deployment: Deplo
         until(lambda: http.post(url, json=query).json()["result"]["count"], 1, accept=lambda count: count == 80)
 
 
-def test_the_broker_can_tell_the_roles_apart(deployment: Deployment) -> None:
+def test_each_role_has_its_own_kafka_client_id(deployment: Deployment) -> None:
     """By the `client.id` of their groups' members."""
     with closing(KafkaAdminClient(bootstrap_servers=deployment.cluster.servers)) as admin:
         groups = admin.describe_groups([deployment.cluster.group(role) for role in ("router", "sequencer")])

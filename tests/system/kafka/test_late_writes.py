@@ -56,7 +56,7 @@ def test_guarantee_7_a_write_that_has_timed_out_is_not_sent_when_the_network_hea
     assert run(kafka, story) == [b"first", b"last"]
 
 
-def test_a_caller_who_hangs_up_fails_no_other_write(kafka):
+def test_a_cancelled_write_does_not_fail_other_writes(kafka):
     async def story(log, path):
         producer = log._appending
         path.cut(late=True)

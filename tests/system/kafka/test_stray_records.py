@@ -106,7 +106,7 @@ async def read_usage(cluster):
     return list(records), [use for use in uses if use.tenant == "acme"]
 
 
-def test_guarantee_10_fuzzed_records_end_no_process_and_groups_show_no_lag(kafka, redis, tmp_path):
+def test_guarantee_10_fuzzed_records_crash_no_process_and_leave_no_consumer_lag(kafka, redis, tmp_path):
     cluster, draw, samples = kafka.topics(2), random.Random(51), make_samples()
     with Stack(cluster, redis.url, tmp_path) as stack:
         worker, gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth")

@@ -33,7 +33,7 @@ def prefix() -> str:
     return f"t{uuid.uuid4().hex[:8]}."
 
 
-def test_the_check_passes_once_the_topics_are_made(kafka: Kafka, prefix: str) -> None:
+def test_the_check_passes_once_the_topics_are_created(kafka: Kafka, prefix: str) -> None:
     """Before, check names every topic; after, none; made again, nothing happens."""
     code, said = kafka.command("check", partitions=2, prefix=prefix)
     assert (code, said.count("is missing")) == (1, len(TOPICS))
@@ -44,7 +44,7 @@ def test_the_check_passes_once_the_topics_are_made(kafka: Kafka, prefix: str) ->
     assert (code, said.count("is there, as declared")) == (0, len(TOPICS))
 
 
-def test_create_changes_no_topic_that_is_there(kafka: Kafka, prefix: str) -> None:
+def test_create_does_not_change_an_existing_topic(kafka: Kafka, prefix: str) -> None:
     """A topic made by somebody else keeps its settings; what differs is said, the others are made."""
 
     async def made_by_hand() -> None:
@@ -66,7 +66,7 @@ def test_create_changes_no_topic_that_is_there(kafka: Kafka, prefix: str) -> Non
     assert all("memory.facts" in line for line in differences)
 
 
-def test_asking_for_a_topic_does_not_make_it(kafka: Kafka, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checking_a_topic_does_not_create_it(kafka: Kafka, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A Kafka with its own defaults makes whatever topic a client names; a first `create` finds none all the same."""
     monkeypatch.setattr(admin_client, "MetadataRequest", MetadataRequest)  # the client as it comes
     for _ in range(2):
@@ -76,7 +76,7 @@ def test_asking_for_a_topic_does_not_make_it(kafka: Kafka, prefix: str, monkeypa
     assert (code, said.count("created")) == (0, len(TOPICS)), said
 
 
-def test_a_client_that_runs_on_does_not_bring_a_removed_topic_back(kafka: Kafka, prefix: str) -> None:
+def test_a_running_client_does_not_recreate_a_deleted_topic(kafka: Kafka, prefix: str) -> None:
     """Whoever removes the topics to begin anew would find them there, with one partition and other settings."""
 
     async def named() -> list[str]:
@@ -95,9 +95,7 @@ def test_a_client_that_runs_on_does_not_bring_a_removed_topic_back(kafka: Kafka,
     ("topic", "setting"),
     [("memory.facts", {"cleanup.policy": "delete"}), ("memory.commands", {"cleanup.policy": "compact"})],
 )
-def test_no_worker_starts_on_topics_that_lose_what_is_written(
-    kafka: Kafka, topic: str, setting: dict[str, str]
-) -> None:
+def test_no_worker_starts_on_topics_that_would_lose_data(kafka: Kafka, topic: str, setting: dict[str, str]) -> None:
     """Facts would be deleted after a week, and commands replaced by later ones of the same slot."""
     where = kafka.topics(2, {topic: {"message.timestamp.type": "LogAppendTime", **setting}})
 
@@ -118,7 +116,7 @@ def test_no_worker_starts_without_its_topics(kafka: Kafka, prefix: str) -> None:
         asyncio.run(KafkaLog(Cluster(kafka.servers, 2, prefix)).start())
 
 
-def test_settings_that_a_service_does_not_allow_are_accepted_by_name(kafka: Kafka, prefix: str) -> None:
+def test_optional_settings_can_be_skipped_by_name(kafka: Kafka, prefix: str) -> None:
     """They are not asked for, and what follows is said; those without which records are lost cannot be left out."""
     accepted = ["compression.type", "min.cleanable.dirty.ratio"]
     code, said = kafka.command("create", partitions=1, prefix=prefix, accept=accepted)

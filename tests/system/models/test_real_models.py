@@ -55,7 +55,7 @@ def run_program(name, home, *arguments):
     assert process.returncode == 0, process.stderr
 
 
-def test_all_that_the_real_clients_return_is_stored_as_the_person_read_it(tmp_path):
+def test_replies_from_the_real_clients_are_stored_as_the_user_saw_them(tmp_path):
     with Embedded(tmp_path, tmp_path).serve(model="hashing") as server, serve_apis() as (url, requests):
         token = server.operate("tokens", "create")["token"]
         run_program("finish_turns.py", tmp_path, server.url, token, url)
@@ -118,7 +118,7 @@ def start_llama_cpp(home, template):
 
 @pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
 @pytest.mark.parametrize("template", [STRICT, LENIENT], ids=["strict", "lenient"])
-def test_llama_cpp_refuses_no_request_of_a_long_untidy_chat(template, tmp_path):
+def test_llama_cpp_accepts_every_request_of_a_long_messy_chat(template, tmp_path):
     dice = random.Random(1)
     habits = ["answer", "stream", "leave", "leave", "call", "note", "regenerate", "delete"] * 5
     dice.shuffle(habits)
@@ -157,7 +157,7 @@ def test_llama_cpp_refuses_no_request_of_a_long_untidy_chat(template, tmp_path):
 
 
 @pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
-def test_llama_cpp_refuses_no_window_with_steps_cuts_and_dates(tmp_path):
+def test_llama_cpp_accepts_windows_with_steps_cuts_and_dates(tmp_path):
     dice = random.Random(2)
     habits = [
         "answer",

@@ -44,7 +44,7 @@ def read_command_times(cluster, partition):
         return [record.timestamp / 1_000 for record in islice(consumer, consumer.end_offsets([tp])[tp])]
 
 
-def test_the_router_waits_for_a_stalled_partition_but_not_for_ever(kafka, redis, tmp_path):
+def test_the_router_waits_for_a_stalled_partition_but_not_forever(kafka, redis, tmp_path):
     cluster = kafka.topics(2)
     with (
         Stack(cluster, redis.url, tmp_path) as stack,

@@ -56,7 +56,7 @@ def print_events(capsys, *options):
 
 
 @pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
-def test_the_manuals_repair_stores_each_event_once_as_its_sender(cluster, tmp_path, monkeypatch):
+def test_the_documented_repair_stores_each_event_once_under_its_original_sender(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
@@ -161,7 +161,7 @@ def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluste
         ("--events --tenant bank/branch --source agent/shop", "must sign"),
     ],
 )
-def test_a_sender_that_the_inbox_would_not_take_is_refused(kafka, options, remedy, monkeypatch, capsys):
+def test_a_sender_that_the_inbox_would_reject_is_refused(kafka, options, remedy, monkeypatch, capsys):
     monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "bank")
     monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
     assert main(["topics", "dead-letters", "--kafka", kafka.servers, *options.split()]) == 2

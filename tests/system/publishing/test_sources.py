@@ -54,7 +54,7 @@ EVENTS = [
 ]
 
 
-def test_a_file_repeats_the_posted_events_of_two_sources_that_use_the_same_ids(tmp_path, capsys):
+def test_a_file_of_already_posted_events_counts_as_retries_even_if_sources_share_ids(tmp_path, capsys):
     events = [make_event("1", "memories.add.v1", source, text=f"From {source}.") for source in ("shop", "support")]
     file = tmp_path / "outbox.jsonl"
     file.write_text("".join(json.dumps(event) + "\n" for event in events))

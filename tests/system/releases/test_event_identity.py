@@ -84,7 +84,7 @@ def count_stored(memory, case):
 
 
 @pytest.mark.parametrize("release", [*RELEASES, "today"])
-def test_guarantee_3_an_event_through_every_pair_of_entrances(release, tmp_path):
+def test_guarantee_3_an_event_is_stored_as_expected_for_every_pair_of_entry_points(release, tmp_path):
     source = unpack_release(RELEASES[release], tmp_path / "release") if release in RELEASES else TODAY
     firsts = [case.make_attempt(case.first, "tea", erase=case.change == "erased") for case in CASES]
     with serve(source, tmp_path / "data") as http:

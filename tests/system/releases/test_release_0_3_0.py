@@ -55,7 +55,7 @@ def check_stored(person):
     assert [held.state for held in person.conversation("impostor").sync([{"role": "user", "text": LIE}])] == ["gone"]
 
 
-def test_what_the_release_has_stored_opens_and_its_client_gets_the_same_prompt_from_this_server(run_released, tmp_path):
+def test_data_from_0_3_0_opens_and_its_client_gets_the_same_prompt_from_this_server(run_released, tmp_path):
     old = run_released(str(tmp_path / "old"))
     with Memory(tmp_path / "old", model="hashing") as memory:
         assert memory.export(user="ann")["messages"] == old["export"]["messages"]

@@ -15,7 +15,7 @@ from tests.support.issuers import AUDIENCE, issuing
 pytestmark = pytest.mark.system
 
 
-def test_guarantee_8_tokens_of_an_issuer_open_their_own_tenant_and_keys_rotate_without_a_restart(
+def test_guarantee_8_oidc_tokens_access_only_their_own_tenant_and_keys_rotate_without_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What one tenant has written, a token of another does not find; a withdrawn key opens nothing any more."""

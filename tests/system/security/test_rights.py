@@ -161,7 +161,7 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
         assert "AuthorizationFailed" not in log.read_text()
 
 
-def test_the_rules_are_enough_for_vectors(roles: Roles) -> None:
+def test_the_documented_acls_suffice_for_the_vectors_worker(roles: Roles) -> None:
     """Such a worker's own way to Kafka, with nothing in the place of Qdrant."""
     settings = Settings(**roles.settings("vectors"))  # type: ignore[arg-type]
     read = list[int]()

@@ -24,7 +24,7 @@ main.main(sys.argv[1:])
 """
 
 
-def test_the_story_on_a_folder(monkeypatch):
+def test_the_demo_runs_on_a_folder(monkeypatch):
     monkeypatch.delenv("MNEMOLOG_MODEL", raising=False)
 
     _, numbers, conflict, recall, crash, past, erasure, sdks = re.split(r"\n\d\. ", run("demo"))[1:]
@@ -42,7 +42,7 @@ def test_the_story_on_a_folder(monkeypatch):
 @pytest.mark.parametrize(
     ("program", "code"), [(["-m", "mnemolog.runtime.cli"], 0), (["-c", FAILING_DEMO], 3)], ids=["whole", "failing"]
 )
-def test_a_folder_keeps_its_only_tenant_and_nothing_of_the_demo(tmp_path, monkeypatch, request, program, code):
+def test_the_demo_leaves_an_existing_folder_with_only_its_own_tenant(tmp_path, monkeypatch, request, program, code):
     data = tmp_path / "data"
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_DATA", str(data))
@@ -64,7 +64,7 @@ def test_a_folder_keeps_its_only_tenant_and_nothing_of_the_demo(tmp_path, monkey
     until(lambda: not judge.search_files(data, WORDS), pause=0.5)
 
 
-def test_kafkas_views_keep_nothing_of_the_demo(kafka, redis, tmp_path):
+def test_the_demo_leaves_nothing_in_the_views_on_kafka(kafka, redis, tmp_path):
     with Stack(kafka.topics(2), redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
         worker, gateway = stack.start("worker", "all"), stack.start("serve")
         worker.wait_ready()

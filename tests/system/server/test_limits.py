@@ -78,7 +78,7 @@ LIMITS = {
 
 
 @pytest.mark.parametrize("name", LIMITS)
-def test_guarantee_10_a_limit_is_exact_and_stops_nobody_else(tenants, name):
+def test_guarantee_10_each_limit_is_exact_and_does_not_affect_other_tenants(tenants, name):
     (one, two), (limit, path, build) = tenants, LIMITS[name]
 
     def send(size):
@@ -96,7 +96,7 @@ def test_guarantee_10_a_limit_is_exact_and_stops_nobody_else(tenants, name):
 
 
 @pytest.mark.parametrize("charset", ["hex", "zlib", "idna", "punycode", "rot13", "undefined", "unicode_escape"])
-def test_guarantee_10_a_codec_that_is_no_charset_is_refused(tenants, charset):
+def test_guarantee_10_a_codec_that_is_not_a_charset_is_rejected(tenants, charset):
     headers = {"content-type": f"application/json; charset={charset}"}
     assert tenants[0].post("/memories", content=json.dumps(MEMORY), headers=headers).status_code == 415
 

@@ -98,7 +98,7 @@ def memory(canary: str) -> dict[str, object]:
 EXPECTED = ("POST /v1/memories", "decide memory.add-memory.v1", "projector memory.memory-added.v1")
 
 
-def test_one_command_is_followed_from_the_request_to_the_index(collector: Collector, tmp_path: Path) -> None:
+def test_a_command_is_traced_from_the_request_to_the_index(collector: Collector, tmp_path: Path) -> None:
     """The request's span is a child of the caller's, and those of the workers are its children; sent at a stop, too."""
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=environment(**collector.environment))
     try:
@@ -115,7 +115,7 @@ def test_one_command_is_followed_from_the_request_to_the_index(collector: Collec
     assert {(service, parent) for service, _, parent in spans.values()} == {("mnemolog-embedded", request)}
 
 
-def test_the_trace_goes_through_the_topics(
+def test_a_trace_is_propagated_through_the_topics(
     kafka: Kafka, redis: RedisServer, collector: Collector, tmp_path: Path
 ) -> None:
     """Gateway, sequencer and projector are processes of their own, and the records carry the trace between them.
@@ -152,7 +152,7 @@ def test_the_trace_goes_through_the_topics(
     assert spans["projector memory.memory-added.v1"][::2] == ("mnemolog-projector", request[1])
 
 
-def test_the_log_says_when_searches_work(tmp_path: Path) -> None:
+def test_the_log_reports_when_search_is_ready(tmp_path: Path) -> None:
     """The model takes a while to load: whoever has started the server sees the end of it where he started it."""
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=environment())
     try:
@@ -162,7 +162,7 @@ def test_the_log_says_when_searches_work(tmp_path: Path) -> None:
     assert "search is ready" in (tmp_path / "server.log").read_text()
 
 
-def test_neither_the_log_nor_figures_nor_spans_hold_what_a_caller_wrote(collector: Collector, tmp_path: Path) -> None:
+def test_logs_metrics_and_spans_never_contain_a_callers_text(collector: Collector, tmp_path: Path) -> None:
     """Good requests and bad ones, with a canary wherever a caller may write; at the most talkative level."""
     canary = f"canary-{uuid.uuid4().hex}"
     variables = environment(

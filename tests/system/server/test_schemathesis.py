@@ -74,7 +74,7 @@ def tried(server: ServerProcess, document: Path, authorization: str, paths: str)
     assert " passed" in done.stdout
 
 
-def test_guarantee_10_no_request_to_v1_is_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
+def test_guarantee_10_no_request_to_v1_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
     """SAP's face, commands and the auditor's pages, by a client who may do all of it."""
     made = run_json(
         "clients", "create", "--tenant", "acme", "--role", "auditor", "--role", "admin", "--data", str(server.data)
@@ -87,7 +87,7 @@ def test_guarantee_10_no_request_to_v1_is_a_server_error(server: ServerProcess, 
     tried(server, document, f"Bearer {api.token}", "^/v1|^/commands|^/audit|^/health|^/docs|^/openapi")
 
 
-def test_guarantee_10_no_request_to_v2_is_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
+def test_guarantee_10_no_request_to_v2_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
     """DataRobot's face, by a user with a space, a session and its events."""
     made = run_json("tokens", "create", "--tenant", "acme", "--user", "ann", "--data", str(server.data))
     api = Api(server.url, made["token"])
@@ -100,7 +100,7 @@ def test_guarantee_10_no_request_to_v2_is_a_server_error(server: ServerProcess, 
     tried(server, described(server, tmp_path / "openapi.json", ids), f"Token {api.token}", "^/api/v2")
 
 
-def test_guarantee_10_no_request_to_the_native_face_is_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
+def test_guarantee_10_no_request_to_the_native_api_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
     """Memories and conversations, by a program of the whole tenant."""
     made = run_json("tokens", "create", "--tenant", "native", "--data", str(server.data))
     api = Api(server.url, made["token"])

@@ -85,7 +85,7 @@ def test_the_undo_for_many_people_is_killed_halfway_and_completed(runtime, peopl
         assert (count_withdrawn(memory, rule), memory.get(rule.id).text) == (0, RULE)
 
 
-def test_a_turn_goes_on_while_the_shared_partition_is_away(workers, redis, start_server):
+def test_a_turn_continues_while_the_shared_partition_is_unavailable(workers, redis, start_server):
     with Memory(start_server().url, patience=1) as memory:
         rule = memory.add(RULE, user=SHARED, pinned=True)
         away = partition_of(slot_in(rule.id), PARTITIONS)

@@ -62,7 +62,7 @@ def count(api: Api) -> int:
     return int(api("GET", "/v1/memories?$top=0&$count=true").body["@odata.count"])
 
 
-def test_guarantee_10_a_half_sent_request_stores_nothing_and_holds_up_nobody(server: ServerProcess, api: Api) -> None:
+def test_guarantee_10_a_half_sent_request_stores_nothing_and_blocks_nobody(server: ServerProcess, api: Api) -> None:
     """Cut anywhere, in its head or in its body, and hung up on: others are served meanwhile, and nothing is kept."""
     before = count(api)
     whole = json.dumps({**INVOKER, "content": "never whole"}).encode()
@@ -77,7 +77,7 @@ def test_guarantee_10_a_half_sent_request_stores_nothing_and_holds_up_nobody(ser
     assert count(api) == before + 2
 
 
-def test_a_client_that_hangs_up_before_its_answer_harms_nobody(server: ServerProcess, api: Api) -> None:
+def test_a_client_that_disconnects_before_the_response_does_not_affect_others(server: ServerProcess, api: Api) -> None:
     """Its write may be kept or not, once; the server goes on."""
     before = count(api)
     for number in range(20):
@@ -120,7 +120,7 @@ def test_memory_is_bounded_under_200_connections(server: ServerProcess, api: Api
     [b"GET / HTTP/1.1\r\n", b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n"],
     ids=["head", "trailer"],
 )
-def test_headers_without_end_are_refused_and_not_kept(server: ServerProcess, api: Api, begun: bytes) -> None:
+def test_endless_headers_are_rejected_without_being_buffered(server: ServerProcess, api: Api, begun: bytes) -> None:
     """Neither before a body nor after it: the server answers 400 or hangs up long before it has grown."""
     assert api.add(1).status == 201
     before = resident(server)
@@ -145,7 +145,7 @@ def test_long_pipelined_bodies_do_not_count_against_the_header_limit(server: Ser
 
 
 @pytest.mark.parametrize("cut", [None, 30, 150, -60])
-def test_guarantee_10_a_body_behind_an_offer_of_http_2_is_read(
+def test_guarantee_10_the_body_of_a_request_with_an_http_2_upgrade_header_is_read(
     server: ServerProcess, api: Api, cut: int | None
 ) -> None:
     """Java's client offers it with each request: the body arrives whole, and what is in it is no other request."""
@@ -175,7 +175,7 @@ def test_a_filter_may_make_the_url_longer_than_64_kib(server: ServerProcess, api
     assert [row["id"] for row in found.body["value"]] == [kept.body["id"]]
 
 
-def test_guarantee_10_invalid_http_is_rejected_and_the_server_goes_on(server: ServerProcess, api: Api) -> None:
+def test_guarantee_10_invalid_http_is_rejected_and_the_server_keeps_running(server: ServerProcess, api: Api) -> None:
     """Bytes of another protocol, a head without end, a length that is none: an error or a closed connection."""
     for sent in (
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",

@@ -10,7 +10,7 @@ from tests.support.benchmarks import run_benchmark
 
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("runtime", ["embedded", "kafka"])
-def test_no_step_breaks_a_bound(runtime, request, tmp_path):
+def test_no_step_exceeds_its_memory_bound(runtime, request, tmp_path):
     if sys.platform != "linux":
         pytest.skip("memory is read from /proc")
     table = tmp_path / "table.tsv"

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.system
 SCOPE = Scope("acme", "bot", "ann")
 
 
-def test_searches_go_by_words_without_asking_qdrant_until_it_answers_again(request):
+def test_searches_use_keywords_and_skip_qdrant_until_it_responds_again(request):
     qdrant = qdrants.QdrantFront()
     request.addfinalizer(qdrant.remove)
     settings, pipeline = Settings(model="hashing", qdrant=qdrant.url), Pipeline()

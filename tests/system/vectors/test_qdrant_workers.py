@@ -153,7 +153,9 @@ def _killed(process: subprocess.Popen[bytes]) -> int:
 
 
 @pytest.mark.usefixtures("pair")
-def test_guarantee_5_what_one_gateway_acknowledged_another_finds_at_once(deployment: Deployment) -> None:
+def test_guarantee_5_a_write_through_one_gateway_is_immediately_searchable_through_another(
+    deployment: Deployment,
+) -> None:
     """The index is the workers'; each search waits for its own scope's last change, through the stored checkpoint."""
     for number in range(20):
         agent = f"at-once-{number % 7}"
@@ -205,7 +207,7 @@ def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Dep
 
 
 @pytest.mark.usefixtures("pair")
-def test_a_dropped_collection_is_refused_until_it_is_filled_again(deployment: Deployment) -> None:
+def test_searches_fail_until_a_dropped_collection_is_refilled(deployment: Deployment) -> None:
     """From the log, by itself, in its own time: whatever is answered meanwhile is whole, or 503."""
     ids = {deployment.add("dropped", f"kept {number}", on=number % 2) for number in range(30)}
     prefix = f"{deployment.cluster.prefix}mnemolog"
@@ -247,7 +249,7 @@ def test_a_vectors_worker_without_qdrant_exits_and_names_the_variable(tmp_path: 
 
 
 @pytest.mark.usefixtures("pair")
-def test_a_migration_leaves_searches_right_on_gateways_of_either_model(deployment: Deployment) -> None:
+def test_searches_stay_correct_during_a_migration_on_gateways_of_either_model(deployment: Deployment) -> None:
     """While the new index is filled and until the old one is dropped; the new model then finds by meaning."""
     ids = {deployment.add("migrated", f"kept {number}", on=number % 2) for number in range(20)}
     assert deployment.found("migrated", "kept 7")

@@ -70,7 +70,7 @@ def views(run, disk, monkeypatch):
     server.remove()
 
 
-def test_guarantee_7_an_erasure_leaves_the_files_of_a_store_that_counts_as_full(run, views):
+def test_guarantee_7_erased_data_is_removed_from_the_files_of_a_full_store(run, views):
     run(views.write(Put("secret", {"text": TEXT})))
     while not (reason := run(views.capacity.explain_full())):
         run(views.add_row())
@@ -83,7 +83,7 @@ def test_guarantee_7_an_erasure_leaves_the_files_of_a_store_that_counts_as_full(
     assert not find_files(views.disk, TEXT.encode())
 
 
-def test_a_compaction_that_does_not_fit_names_the_disk(run, views):
+def test_a_compaction_that_does_not_fit_reports_the_lack_of_disk_space(run, views):
     for _ in range(60):
         run(views.add_row())
     run(views.write(Drop("row 0")))
@@ -95,7 +95,7 @@ def test_a_compaction_that_does_not_fit_names_the_disk(run, views):
     assert "disk has no room for a copy of its files" in views.files.trouble
 
 
-def test_a_full_disk_is_reported_as_that(run, views):
+def test_a_full_disk_is_reported_as_a_full_disk(run, views):
     run(views.add_row())
     views.leave_free(0)
 

@@ -129,7 +129,7 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
     until(lambda: site.has_messages("last") and site.count_messages("bob") == 10 * BACKLOG, pause=0.5, timeout=240)
 
 
-def test_a_projector_that_is_stalled_below_the_limit_is_announced(site):
+def test_a_projector_that_stalls_below_the_limit_is_reported(site):
     """The command topic admits all, and this one command is larger than the whole rest of the store."""
     site.redis.delete(*site.redis.keys("ballast-*"))
     limit = site.redis.info("memory")["used_memory"] + (2 << 20)
@@ -150,7 +150,7 @@ def test_a_projector_that_is_stalled_below_the_limit_is_announced(site):
     assert site.read_ratio() < 0.5
 
 
-def test_a_rebuild_that_does_not_fit_gives_its_room_back(site):
+def test_a_rebuild_that_does_not_fit_frees_its_space(site):
     for _ in range(100):
         site.say("bob").raise_for_status()
     site.fill_to(0.86)

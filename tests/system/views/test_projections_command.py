@@ -97,7 +97,7 @@ async def _change_rows(deployment: Deployment) -> None:
     await RedisTransport(client).close()
 
 
-def test_views_of_a_folder_are_filled_again_in_place(tmp_path: Path) -> None:
+def test_views_of_a_folder_are_rebuilt_in_place(tmp_path: Path) -> None:
     """Without a server; beside one, the rebuild is refused and nothing is touched."""
     where = ("--data", str(tmp_path / "data"))
     name = told("clients", "create", "--tenant", "t", *where)["id"]

@@ -33,7 +33,7 @@ def server() -> Iterator[RedisServer]:
 
 
 @story
-async def test_guarantee_9_redis_killed_while_batches_are_applied_loses_and_doubles_nothing(
+async def test_guarantee_9_killing_redis_during_batches_loses_and_duplicates_nothing(
     server: RedisServer,
 ) -> None:
     """`kill -9` at any moment, six times; projectors go on by themselves."""
@@ -57,7 +57,7 @@ async def test_guarantee_9_redis_killed_while_batches_are_applied_loses_and_doub
 
 
 @story
-async def test_guarantee_5_a_flushed_redis_is_refused_until_it_is_filled_again(server: RedisServer) -> None:
+async def test_guarantee_5_reads_from_a_flushed_redis_fail_until_it_is_refilled(server: RedisServer) -> None:
     """Not one read is silently empty, and the projectors fill it by themselves, without a new fact."""
     here = Deployment(server, seed=12)
     await here.history.more(200)
@@ -92,7 +92,7 @@ async def test_guarantee_5_a_flushed_redis_is_refused_until_it_is_filled_again(s
 
 
 @story
-async def test_guarantee_5_an_old_dump_is_refused_until_it_has_caught_up(server: RedisServer) -> None:
+async def test_guarantee_5_reads_from_an_old_dump_fail_until_it_has_caught_up(server: RedisServer) -> None:
     """Whoever saw more refuses it; the projectors go on from where the dump ends."""
     here = Deployment(server, seed=13)
     await here.history.more(150)
@@ -125,7 +125,7 @@ def rebuild(here: Deployment, told: Callable[[str, int, int], None] = lambda *_:
 
 
 @story
-async def test_guarantee_6_a_rebuild_takes_over_while_all_goes_on(server: RedisServer) -> None:
+async def test_guarantee_6_a_rebuild_goes_live_during_reads_and_writes(server: RedisServer) -> None:
     """Facts come in, projectors project, readers read; no read is refused or goes back; nothing old stays."""
     here = Deployment(server, seed=21)
     await here.history.more(200)
@@ -159,7 +159,7 @@ async def test_guarantee_6_a_rebuild_takes_over_while_all_goes_on(server: RedisS
 
 
 @story
-async def test_a_version_that_differs_takes_over_only_when_told_to(server: RedisServer) -> None:
+async def test_a_rebuild_that_differs_goes_live_only_if_accepted(server: RedisServer) -> None:
     """Damaged rows among the samples are found and named; accepted, the rebuild repairs all."""
     here = Deployment(server, seed=22)
     await here.history.more(150)
@@ -213,7 +213,7 @@ async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisS
 
 @pytest.mark.parametrize("step", ["fill", "drop version 1"])
 @story
-async def test_guarantee_7_what_a_killed_rebuild_has_left_is_deleted(server: RedisServer, step: str) -> None:
+async def test_guarantee_7_the_leftovers_of_a_killed_rebuild_are_deleted(server: RedisServer, step: str) -> None:
     """No erasure would reach those rows. A running rebuild keeps its own."""
     here = Deployment(server, seed=26)
     await here.history.more(200)
@@ -239,7 +239,7 @@ async def test_guarantee_7_what_a_killed_rebuild_has_left_is_deleted(server: Red
 
 
 @story
-async def test_guarantee_6_of_two_rebuilds_at_once_one_is_refused(server: RedisServer) -> None:
+async def test_guarantee_6_one_of_two_concurrent_rebuilds_is_refused(server: RedisServer) -> None:
     """Both would fill one version, and the later would drop what the earlier has written; afterwards another may."""
     here = Deployment(server, seed=25)
     await here.history.more(200)

@@ -76,7 +76,7 @@ async def move(url: str, slot: int) -> None:
 
 
 @story
-async def test_guarantee_6_views_in_a_cluster_are_what_the_log_says(cluster: str) -> None:
+async def test_guarantee_6_views_in_a_cluster_match_the_log(cluster: str) -> None:
     """Filled, rebuilt beside the live ones, and with a partition that moves to another node while all go on."""
     history, corner = await Told(31, N).more(200), Corner(cluster)
     store, reader = corner.store(), corner.store()
@@ -101,7 +101,7 @@ async def test_guarantee_6_views_in_a_cluster_are_what_the_log_says(cluster: str
 
 
 @story
-async def test_a_read_of_a_partition_that_has_half_moved_is_right_or_refused_with_the_cause(cluster: str) -> None:
+async def test_a_read_of_a_half_moved_partition_is_correct_or_fails_with_the_cause(cluster: str) -> None:
     """Rows and indexes leave the node one by one. The checkpoint, which vouches for them, stays."""
     history, corner, memory = await Told(31, 1).more(12), Corner(cluster), MemoryStore()
     store = corner.store()
@@ -126,7 +126,7 @@ async def test_a_read_of_a_partition_that_has_half_moved_is_right_or_refused_wit
 
 
 @story
-async def test_a_node_that_has_gone_is_forgotten() -> None:
+async def test_a_node_that_has_disappeared_is_forgotten() -> None:
     """Its successor is asked for where the client began; without that, a failover would be for ever."""
     client = connect(shared_cluster())
     wire = RedisTransport(client)

@@ -55,7 +55,7 @@ def pair() -> Iterator[Pair]:
 
 
 @story
-async def test_guarantee_5_a_promoted_replica_is_refused_until_it_has_what_it_lacks(pair: Pair) -> None:
+async def test_guarantee_5_reads_from_a_promoted_replica_fail_until_it_has_caught_up(pair: Pair) -> None:
     """The master dies with changes that the replica never got: they are taken from the log again."""
     here = Deployment(pair, seed=17)
     await here.history.more(40)
@@ -75,7 +75,7 @@ async def test_guarantee_5_a_promoted_replica_is_refused_until_it_has_what_it_la
 
 
 @story
-async def test_a_master_that_has_become_a_replica_is_named_and_left(pair: Pair) -> None:
+async def test_a_demoted_master_is_reported_and_abandoned(pair: Pair) -> None:
     """Connections to it stay open, and it still answers reads; the next attempt goes where the address leads."""
     here = Deployment(pair, seed=19)
     await here.history.more(20)

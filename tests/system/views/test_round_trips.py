@@ -39,7 +39,7 @@ def count_round_trips(relay, chat, question):
     return relay.round_trips - before
 
 
-def test_a_turn_reads_at_most_twenty_times_in_sequence_and_a_follow_up_little_more(memory, relay):
+def test_a_turn_needs_at_most_twenty_sequential_reads_and_a_follow_up_24(memory, relay):
     memory.add("Ann grows tomatoes in her garden.", user="ann")
     memory.add("Ann wants short answers.", user="ann", pinned=True)
     memory.conversation("old", user="ann").begin_turn("The tomatoes grow in my garden.").finish("Water the tomatoes.")
