@@ -62,7 +62,7 @@ class Topics:
     expire: Callable[[Any, int], Awaitable[None]] | None = None
     holds: list[Any] = field(default_factory=list)
     remote: bool = False
-    """Its broker stamps the times, its cleaner and its retention run when they will, and markers come a little late."""
+    """A remote broker sets timestamps, schedules compaction and retention itself, and writes markers late."""
 
     async def outcome(self, log: Any, command: str) -> OutcomeRecord | None:
         """Return the newest outcome of a command, by reading the topic where the log cannot look one up."""

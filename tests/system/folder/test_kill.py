@@ -396,7 +396,6 @@ def test_guarantee_9_ten_kills_under_load_neither_lose_nor_duplicate_acknowledge
 def test_guarantee_4_concurrent_session_writers_lose_nothing_and_only_one_of_eight_updates_wins(
     shared: Serving,
 ) -> None:
-    """8 writers of 25 events keep 200 of 200, numbered 0 to 199; of eight updates with one token one is accepted."""
     api = shared.datarobot()
     session = space_and_session(api)
     acknowledged: list[tuple[int, str]] = []
@@ -431,7 +430,6 @@ def together(work: Callable[[int], None]) -> None:
 
 
 def test_guarantee_5_an_acknowledged_write_is_seen_by_every_read_list_count_and_search(shared: Serving) -> None:
-    """Eight callers, each with an owner of his own, read at once what they have just written."""
     shared.process.wait_ready()
     api, keeper = shared.datarobot(), shared.sap()
     session = space_and_session(api)
@@ -460,7 +458,7 @@ def test_guarantee_5_an_acknowledged_write_is_seen_by_every_read_list_count_and_
 
 
 def test_erased_data_stays_erased_after_a_kill(serving: Serving) -> None:
-    """By no read, list, search or `log show`, and in no file: at once after the next start, and after a clean stop."""
+    """Checked through reads, searches, `log show` and the files, after a restart and after a clean stop."""
     keeper = serving.sap()
     secret = "zebra crossing number 4711"
     identifier = keeper("POST", "/v1/memories", memory(secret)).body["id"]
@@ -483,7 +481,7 @@ def test_erased_data_stays_erased_after_a_kill(serving: Serving) -> None:
 
 
 def test_erasing_a_memory_too_large_for_one_command_resumes_after_a_kill(serving: Serving) -> None:
-    """Hidden at once, taken in ranges: a kill between them delays the rest, and nothing of it comes back."""
+    """The memory is hidden immediately and erased in ranges, so a kill only delays the remaining ranges."""
     keeper = serving.sap()
     identifier = keeper("POST", "/v1/memories", memory("giraffe 0")).body["id"]
 
@@ -508,7 +506,6 @@ def test_erasing_a_memory_too_large_for_one_command_resumes_after_a_kill(serving
 
 
 def test_a_second_server_on_the_same_folder_is_refused(shared: Serving) -> None:
-    """With exit code 1 and one line that says what to do; the first goes on."""
     second = [*COMMAND, "serve", "--data", str(shared.data), "--port", "0"]
     refused = subprocess.run(second, capture_output=True, text=True, check=False, timeout=60)
     assert refused.returncode == 1
@@ -520,7 +517,6 @@ def test_a_second_server_on_the_same_folder_is_refused(shared: Serving) -> None:
 
 
 def test_a_port_in_use_is_reported_and_the_folder_is_released(shared: Serving) -> None:
-    """The message names the port; the folder can be served on another one."""
     taken = [*COMMAND, "serve", "--data", str(shared.folder / "other"), "--port", str(urlsplit(shared.url).port)]
     refused = subprocess.run(taken, capture_output=True, text=True, check=False, timeout=60)
     assert refused.returncode == 1
@@ -532,7 +528,6 @@ def test_a_port_in_use_is_reported_and_the_folder_is_released(shared: Serving) -
 
 
 def test_operator_commands_take_effect_immediately_on_a_running_server(shared: Serving) -> None:
-    """Credentials let in with the next request and shut out as soon; `log show` sees what was just written."""
     token = shared.operate("tokens", "create", "--tenant", "acme", "--user", "ann")
     api = shared.client(f"Token {token['token']}")
     session = space_and_session(api)
@@ -557,7 +552,7 @@ def test_the_operators_commands_work_without_a_server_too(serving: Serving) -> N
 
 
 def test_sigterm_stops_cleanly_under_load(serving: Serving) -> None:
-    """Exit code 0, the write-ahead log folded in, and nothing lost of what was acknowledged until then."""
+    """The exit code is 0, the write-ahead log is checkpointed, and no acknowledged write is lost."""
     api, keeper = serving.datarobot(), serving.sap()
     session = space_and_session(api)
     load = Load()
@@ -576,7 +571,7 @@ def test_sigterm_stops_cleanly_under_load(serving: Serving) -> None:
 
 
 def test_a_restart_replays_only_the_tail_of_the_log(serving: Serving) -> None:
-    """After a clean stop nothing, after a kill no more than came since the state was last saved."""
+    """A clean stop needs no replay, and a kill replays only the facts since the last save."""
     api = serving.datarobot()
     session = space_and_session(api)
     for n in range(5):
@@ -594,7 +589,6 @@ def test_a_restart_replays_only_the_tail_of_the_log(serving: Serving) -> None:
 
 
 def test_a_lost_vector_index_is_refilled(serving: Serving) -> None:
-    """Its folder deleted between two runs: search finds the same, and what has come since."""
     keeper = serving.sap()
     for text in ("red apples", "green apples", "blue plums"):
         assert keeper("POST", "/v1/memories", memory(text)).status == 201

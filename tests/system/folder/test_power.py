@@ -1,12 +1,11 @@
-"""Power loss on the embedded log: what was written and not yet forced to disk is dropped, or half of it.
+"""Simulated power loss on the embedded log, where unflushed writes are fully or partly lost.
 
-Played on the real log, snapshot and views in one SQLite file. SQLite's flushes of the write-ahead log are recorded.
+The test uses the real log, snapshot and views in one SQLite file. SQLite's flushes of the write-ahead log are recorded.
 At random moments the files are copied. Beyond the last flush, the copy's write-ahead log is cut at an arbitrary byte,
 or its blocks of 512 bytes are each kept, zeroed or overwritten, as a disk without power may leave them. If a checkpoint
 has just run, each page of the copied database file is either the new one or the old one.
 
-Afterwards: every committed fact and outcome is there to the byte, nothing of a later one is there by half, and the
-sequencer goes on.
+Afterwards, every committed fact and outcome is intact, no later commit is partial, and the sequencer resumes.
 """
 
 from __future__ import annotations
@@ -43,18 +42,18 @@ MOMENTS = 10
 PAGE = 4_096
 BLOCK = 512
 HEAD, FRAME_HEAD = 32, 24
-"""Bytes of the write-ahead log's own head, and of the head of each page in it."""
+"""Header sizes in bytes, of the write-ahead log and of each frame."""
 
 
 class Forced(NamedTuple):
-    """Up to where a write-ahead log has been forced to disk; its salts change when it begins anew."""
+    """The flushed length of a write-ahead log. Its salts change when it restarts."""
 
     salts: bytes
     length: int
 
 
 class Committed(NamedTuple):
-    """What commits that have returned promise: all facts and outcomes, to the byte."""
+    """The facts and outcomes of all completed commits."""
 
     facts: list[tuple[str, bytes | None]]
     outcomes: list[tuple[str, bytes]]
@@ -64,7 +63,6 @@ class Machine:
     """The embedded runtime's parts on one folder."""
 
     def __init__(self, folder: FolderFiles) -> None:
-        """Open the folder."""
         self.log = folder.log()
         self.store = SqliteStore(folder.connection)
         self._state = folder.connection()
@@ -72,7 +70,7 @@ class Machine:
         self.projector = Projector(self.log, self.store)
 
     async def work(self, dice: random.Random) -> None:
-        """Take some commands in, decide some of what there is; project and save sometimes."""
+        """Append and decide some commands, and sometimes project and save."""
         for _ in range(dice.randint(1, 3)):
             await self.log.append(0, [command(dice) for _ in range(dice.randint(1, 6))])
         for _ in range(dice.randint(0, 2)):
@@ -89,7 +87,7 @@ class Machine:
         return facts, outcomes
 
     async def close(self) -> None:
-        """Close the files, without folding anything in that a power loss would not."""
+        """Close the files without an extra checkpoint."""
         await self.store.close()
         self._state.close()
         await self.log.close()
@@ -114,7 +112,7 @@ def measure_wal(raw: bytes) -> Forced:
 
 
 def lose(dice: random.Random, copy: Path, forced: int) -> None:
-    """Take from a copied write-ahead log what had not been forced to disk, or damage it."""
+    """Truncate or damage the unflushed part of a copied write-ahead log."""
     ahead = copy / "mnemolog.db-wal"
     raw = bytearray(ahead.read_bytes())
     if dice.random() < 0.5:
@@ -124,7 +122,7 @@ def lose(dice: random.Random, copy: Path, forced: int) -> None:
             size = min(BLOCK, len(raw) - at)
             raw[at : at + size] = dice.choice([raw[at : at + size], bytes(size), dice.randbytes(size)])
     ahead.write_bytes(raw)
-    (copy / "mnemolog.db-shm").unlink(missing_ok=True)  # memory, not disk
+    (copy / "mnemolog.db-shm").unlink(missing_ok=True)  # shared memory is lost with the power
 
 
 def fold_in(data: Path) -> None:
@@ -134,7 +132,7 @@ def fold_in(data: Path) -> None:
 
 
 def folded_by_half(dice: random.Random, data: Path, copy: Path) -> None:
-    """Fold the log in; in the copy, some pages of the file are still those from before."""
+    """Simulate an interrupted checkpoint, which leaves some old pages in the copy."""
     before = (copy / "mnemolog.db").read_bytes()
     fold_in(data)
     copied(data, copy)
@@ -146,7 +144,7 @@ def folded_by_half(dice: random.Random, data: Path, copy: Path) -> None:
 
 
 def copied(data: Path, copy: Path) -> None:
-    """Copy a folder by another process: to open SQLite's files in this one would drop its locks."""
+    """Copy a folder in a subprocess, because opening SQLite's files here would drop its locks."""
     shutil.rmtree(copy, ignore_errors=True)
     subprocess.run(["cp", "-r", str(data), str(copy)], check=True)  # noqa: S607 -- a tool that every system has
 
@@ -155,7 +153,6 @@ def copied(data: Path, copy: Path) -> None:
 def test_guarantee_9_power_loss_never_loses_flushed_data(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Facts and outcomes of every commit that has returned; the rest is whole or not there, and the work goes on."""
     # The test itself checkpoints the log, so that it can interrupt a checkpoint.
     monkeypatch.setattr(sqlite, "_CHECKPOINT_AT_PAGES", 0)
     with record_flushes(tmp_path) as flushes:
@@ -163,7 +160,7 @@ def test_guarantee_9_power_loss_never_loses_flushed_data(
 
 
 async def story(dice: random.Random, data: Path, copy: Path, flushes: Flushes) -> None:
-    """Work, and lose power at ten moments, each in a copy."""
+    """Run a workload, and simulate ten power losses on copies."""
     machine = Machine(FolderFiles(data))
     await machine.sequencing.start()
     promised = Committed([], [])
@@ -192,7 +189,7 @@ async def story(dice: random.Random, data: Path, copy: Path, flushes: Flushes) -
 
 
 async def judge(dice: random.Random, copy: Path, promised: Committed) -> None:
-    """Start on what is left."""
+    """Restart on the damaged copy and check it."""
     machine = Machine(FolderFiles(copy))
     await machine.sequencing.start()
     facts, outcomes = await machine.said()

@@ -39,7 +39,7 @@ async def app(scope, receive, send):
 
 
 def use_mcp(texts):
-    """Yield the texts that were acknowledged. As in the others, only a killed process may fail to answer."""
+    """Yield the acknowledged texts. Only a killed process may fail to answer."""
     command = [*MNEMOLOG, "mcp", "--data", "memory", "--user", "ann"]
     hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
 
@@ -91,7 +91,7 @@ def test_nothing_is_lost_or_duplicated_while_holders_are_killed(tmp_path, monkey
     def write(name, use, *arguments):
         texts = (f"{name}-{n}" for n in itertools.takewhile(lambda _: not stopping.is_set(), itertools.count()))
         for text in use(texts, *arguments):
-            acknowledged.append(text)  # noqa: PERF402 -- watched meanwhile
+            acknowledged.append(text)  # noqa: PERF402 -- the test reads this list concurrently
 
     with socket.create_server(("127.0.0.1", 0)) as listening:
         options = f"app:app --workers 4 --lifespan off --log-level error --fd {listening.fileno()}"
@@ -105,7 +105,7 @@ def test_nothing_is_lost_or_duplicated_while_holders_are_killed(tmp_path, monkey
         while len(killed) < KILLS and not any(writer.done() for writer in writers):
             goal = len(acknowledged) + 2 * len(users)
             until(lambda goal=goal: len(acknowledged) > goal)
-            with suppress(ProcessLookupError):  # the shell's command has ended by itself
+            with suppress(ProcessLookupError):  # the shell command has already exited
                 os.kill(holder := int(lock.read_label().split()[1]), signal.SIGKILL)
                 killed.add(holder)
     finally:

@@ -1,4 +1,4 @@
-"""The real Claude Code and Codex share a memory. They are judged by the requests that their model receives.
+"""The real Claude Code and Codex share memories, checked through the requests that their model receives.
 
 TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/programs` installs. None is ever taken from the PATH.
 """

@@ -1,4 +1,4 @@
-"""Hooks as coding agents run them: a process for each event, whose holder lingers, is killed, or cannot start."""
+"""Run hooks as coding agents do, one process per event, while the holder lingers, dies or cannot start."""
 
 from __future__ import annotations
 
@@ -303,7 +303,7 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
     (warning,) = [reply["systemMessage"] for reply in while_full if "systemMessage" in reply]
     assert re.search("free space|free some space", warning), warning
     assert RULE in read_context(afterwards)
-    until(lambda: not sandbox.list_processes())  # a holder ends with its folder
+    until(lambda: not sandbox.list_processes())  # a holder exits when its folder disappears
 
 
 def test_a_hook_gives_up_on_a_suspended_holder(sandbox):

@@ -1,4 +1,4 @@
-"""Hooks are installed where people stand, keep their own settings beside a holder, and can be switched off."""
+"""Hooks are installed in the right place, keep their own settings when a holder runs, and can be disabled."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Model(BaseHTTPRequestHandler):
 
 HTTPServer(("127.0.0.1", 8799), Model).serve_forever()
 """
-"""Language models that append their requests to a file, which the first part of their path names."""
+"""Fake language models that log each request to the file named in its URL path."""
 
 
 @pytest.fixture

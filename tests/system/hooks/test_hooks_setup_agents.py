@@ -1,4 +1,4 @@
-"""The real Claude Code and Codex find the installed hooks, and leave nothing of a run that they do not keep.
+"""The real Claude Code and Codex find the installed hooks, and ephemeral runs store nothing.
 
 TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/programs` installs. None is ever taken from the PATH.
 """

@@ -1,4 +1,4 @@
-"""Facts that the brokers store with zstd: every reader reads them, and erased ones leave the files."""
+"""Facts compressed with zstd are readable by every reader, and are removed from the files when erased."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ZSTD = 4
 
 
 def read_segments(kafka, cluster):
-    """Return the codec and the value of each record in the broker's files of facts, by another client's parser."""
+    """Return the codec and value of each fact in the broker's files, using another client's parser."""
     if kafka.broker is None:
         pytest.skip("the files of a Kafka named in the environment cannot be read")
     records = []

@@ -1,4 +1,4 @@
-"""Gateways on a real Kafka and a real Redis: what one has written, any other shows, or says why not."""
+"""Gateways on real Kafka and Redis either show each other's writes or report an error."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.system
 
 @dataclass
 class Deployment:
-    """Two gateways, and what they stand on."""
+    """Two gateways and their backing services."""
 
     kafka: Kafka
     cluster: Cluster
@@ -55,14 +55,14 @@ class Deployment:
         return json.loads(printed.getvalue())
 
     def ready(self) -> None:
-        """Wait until both gateways are."""
+        """Wait until both gateways are ready."""
         self.one.wait_ready(60)
         self.other.wait_ready(60)
 
 
 @dataclass
 class Caller:
-    """A client of one tenant with a token, which speaks to either gateway."""
+    """An authenticated client of one tenant, which can use either gateway."""
 
     one: httpx.Client
     other: httpx.Client
@@ -90,7 +90,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 @pytest.fixture
 def caller(deployment: Deployment, tenant: str) -> Iterator[Caller]:
-    """Return a client of a tenant of its own, with a token that the first gateway has issued."""
+    """Return a client for a new tenant, with a token from the first gateway."""
     made = deployment.operate("clients", "create", "--tenant", tenant)
     form = {"grant_type": "client_credentials", "client_id": made["id"], "client_secret": made["secret"]}
     token = httpx.post(f"{deployment.one.url}/oauth/token", data=form, trust_env=False).json()["access_token"]
@@ -103,7 +103,7 @@ def caller(deployment: Deployment, tenant: str) -> Iterator[Caller]:
 
 
 def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
-    """503 on /v1, 500 on /api/v2, not ready; never an empty list. Then everything is back."""
+    """Reads return 503 on /v1 and 500 on /api/v2, never an empty list."""
     kept = [caller.add(f"kept {number}").json()["id"] for number in range(5)]
     token = deployment.operate("tokens", "create", "--tenant", "t", "--user", "u")["token"]
     headers = {"Authorization": f"Token {token}"}
@@ -128,7 +128,7 @@ def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment,
 
 @story
 async def test_a_gateway_notices_the_loss_of_a_partition_that_it_never_read(kafka, monkeypatch):
-    """A gateway hears the outcome of another's first write there, and then looks at the checkpoint by itself."""
+    """The gateway sees the outcome of another gateway's first write, and then watches that checkpoint."""
     cluster, redis = await asyncio.to_thread(kafka.topics, 1), RedisServer()
     surround(monkeypatch, cluster, redis.url)
     async with contextlib.AsyncExitStack() as stack:
@@ -144,7 +144,7 @@ async def test_a_gateway_notices_the_loss_of_a_partition_that_it_never_read(kafk
 
 
 def test_a_write_through_one_gateway_is_immediately_visible_through_the_other(caller: Caller) -> None:
-    """Guarantee 5 across gateways, also for a list over all partitions and for searches by meaning."""
+    """Guarantee 5 across gateways, including cross-partition lists and semantic search."""
     for number in range(12):
         added = caller.add(f"text number {number}", agent=f"agent-{number}")
         assert added.status_code == 201, added.text
@@ -219,7 +219,6 @@ def test_a_clients_publisher_has_the_rights_of_its_token_and_needs_no_wait(deplo
 
 
 def test_an_early_search_waits_for_the_model_to_load(deployment: Deployment, caller: Caller, tmp_path: Path) -> None:
-    """A gateway that has just been started answers it, as an embedded server does."""
     kept = caller.add("Clouds block sunlight").json()["id"]
     query = {"agentID": "a", "invokerID": "i", "query": "sunlight", "threshold": 0.3}
     more = {"model": "all-MiniLM-L6-v2", "models": str(tmp_path / "models"), "search_wait": "60"}
@@ -233,7 +232,6 @@ def test_an_early_search_waits_for_the_model_to_load(deployment: Deployment, cal
 
 
 def test_a_retry_on_another_gateway_returns_the_first_acceptance(caller: Caller) -> None:
-    """Guarantee 3: one memory, whichever gateway is asked again; another body under the key is refused."""
     first = caller.add("once", key="k-1")
     again = caller.add("once", key="k-1", on=caller.other)
     assert (first.status_code, again.status_code, again.json()["id"]) == (201, 201, first.json()["id"])
@@ -242,7 +240,6 @@ def test_a_retry_on_another_gateway_returns_the_first_acceptance(caller: Caller)
 
 
 def test_of_two_concurrent_bodies_with_one_key_one_is_accepted_and_one_is_422(caller: Caller) -> None:
-    """Two gateways hear both outcomes of one command id; of each pair one is accepted, and the other refused."""
     for round_ in range(5):
         with ThreadPoolExecutor(2) as threads:
             pair = [
@@ -257,7 +254,7 @@ def test_of_two_concurrent_bodies_with_one_key_one_is_accepted_and_one_is_422(ca
 
 
 def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: Deployment, tenant: str) -> None:
-    """Operators' commands go the way of every command."""
+    """Operator commands take the same path as all other commands."""
     made = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")
     assert made["id"] in {row["id"] for row in deployment.operate("tokens", "list")}
     headers = {"Authorization": f"Token {made['token']}"}
@@ -270,7 +267,7 @@ def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: D
 def test_guarantee_7_a_session_hidden_through_one_gateway_is_hidden_on_the_other(
     deployment: Deployment, tenant: str
 ) -> None:
-    """At once, in every read and list; a write that was repeated there brings nothing back."""
+    """Retrying an earlier write must not restore it."""
     token = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")["token"]
     headers = {"Authorization": f"Token {token}"}
     with (
@@ -296,7 +293,6 @@ def test_guarantee_7_a_session_hidden_through_one_gateway_is_hidden_on_the_other
 def test_a_write_that_is_not_projected_in_time_is_504_and_can_be_retried(
     deployment: Deployment, caller: Caller
 ) -> None:
-    """Decided, but not projected: 504; the retry finds the first acceptance."""
     deployment.workers.pause()
     try:
         late = caller.add("late", key="k-late")
@@ -310,7 +306,7 @@ def test_a_write_that_is_not_projected_in_time_is_504_and_can_be_retried(
 
 
 def test_gateways_recover_after_redis_and_kafka_restart(deployment: Deployment, caller: Caller) -> None:
-    """Redis killed and started again, then Kafka: writes go on by themselves on both gateways, none is lost."""
+    """Redis and then Kafka are killed and restarted, and no write is lost."""
     before = [caller.add("before", on=on).json()["id"] for on in (caller.one, caller.other)]
     deployment.redis.restart()
     before += [_sooner_or_later(caller, on, "redis").json()["id"] for on in (caller.one, caller.other)]
@@ -328,7 +324,7 @@ def test_gateways_recover_after_redis_and_kafka_restart(deployment: Deployment, 
 
 
 def _list_when_refilled(client: httpx.Client) -> list[str]:
-    """Return the ids in the first list that is not refused: it needs all partitions, readiness only one."""
+    """Return the ids from the first successful list. A list needs all partitions, but readiness needs only one."""
     return [row["id"] for row in write(client, "GET", "/v1/memories")["value"]]
 
 
@@ -340,7 +336,7 @@ def _sooner_or_later(caller: Caller, on: httpx.Client, text: str) -> httpx.Respo
 
 
 def test_the_latency_from_write_to_readable_is_printed(caller: Caller, record_property: Any) -> None:
-    """Print how long a write takes until any read shows it, one after the other."""
+    """Writes are sent one at a time."""
     took = []
     for number in range(150):
         begun = time.perf_counter()
@@ -349,4 +345,4 @@ def test_the_latency_from_write_to_readable_is_printed(caller: Caller, record_pr
     took.sort()
     figures = f"write to readable: p50 {took[75]:.1f} ms, p99 {took[148]:.1f} ms"
     record_property("write to readable", figures)
-    print(figures)  # noqa: T201 -- the figures are what it is for
+    print(figures)  # noqa: T201 -- printing the figures is the purpose

@@ -1,4 +1,4 @@
-"""Growing: from a data folder to Kafka, to more partitions and back, and a restored log that forgets again."""
+"""Moving from a folder to Kafka, changing the partition count, and reapplying erasures after a restore."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def heads(folder: Path) -> dict[str, dict[str, object]]:
 
 
 async def tell(cluster: Cluster, folder: Path, text: str) -> str:
-    """Have one more memory decided; return its id."""
-    folder.mkdir()  # noqa: ASYNC240 -- a test has no other to hold up
+    """Add and decide one more memory, and return its id."""
+    folder.mkdir()  # noqa: ASYNC240 -- blocking is harmless in a test
     async with Sequencers(cluster, folder) as sequencers:
         outcome = await sequencers.tell(add_memory(text))
         assert isinstance(outcome.result, Accepted)
@@ -52,7 +52,7 @@ async def tell(cluster: Cluster, folder: Path, text: str) -> str:
 def test_a_log_is_unchanged_after_moving_to_more_and_to_fewer_partitions(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A folder, 4 partitions, 8, 4 again: heads are equal, audits are sound, new commands are taken on the way."""
+    """The log moves from a folder to 4, 8 and 4 partitions, accepting new commands along the way."""
     monkeypatch.chdir(tmp_path)
     first, second = kafka.topics(2), kafka.topics(4)
     use(monkeypatch, first)
@@ -93,7 +93,7 @@ def test_a_log_is_unchanged_after_moving_to_more_and_to_fewer_partitions(
 def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """What was erased after an export is erased in the topics that it is imported into, by the list of today."""
+    """The current erasure list covers what was erased after the export."""
     monkeypatch.chdir(tmp_path)
     first, second = kafka.topics(2), kafka.topics(4)
     use(monkeypatch, first)
@@ -134,7 +134,7 @@ def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
 
 
 def test_a_repartition_carries_the_holds_over_and_names_the_old_copies(kafka, tmp_path, monkeypatch, capsys):
-    """With sequencers alone, a hold protects new agents' data in every partition. A released one stays released."""
+    """The hold protects new agents' data in every partition, even with only sequencers running."""
     monkeypatch.chdir(tmp_path)
     old = kafka.topics(1)
     new = Cluster(old.servers, 4, f"{old.prefix}more.")

@@ -1,4 +1,4 @@
-"""Sequencers in one group on a real Kafka: no partition waits for a replay, and a busy process keeps its place."""
+"""Sequencer handover on real Kafka: no partition waits for a replay, and a busy process stays in its group."""
 
 import asyncio
 import logging

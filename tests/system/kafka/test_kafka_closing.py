@@ -1,4 +1,4 @@
-"""A Kafka client that is given up at any moment leaves no connection and no task behind."""
+"""A Kafka client that is cancelled at any point leaks no connections or tasks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 
 
 class InterruptingLoop(asyncio.SelectorEventLoop):
-    """Notes its connections, and cancels `victim` after so many rounds."""
+    """An event loop that records its connections and cancels `victim` after `rounds` iterations."""
 
     def __init__(self, rounds):
         super().__init__()
@@ -65,7 +65,7 @@ async def read_for_group(cluster):
 
 
 async def fail_to_read(cluster):
-    """Stop in the pause after a failed fetch, whose cancellation breaks off the client's own `stop`."""
+    """Stop during the backoff after a failed fetch, where cancellation interrupts the client's `stop`."""
     consumer = await cluster.start_client(cluster.consumer())
     refused = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""A Kafka that dies, and comes back on its folder, or without what it had not forced to disk: the same holds go on."""
+"""Existing log handles keep working after Kafka is killed and restarted, even if it loses unflushed data."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def mortal(broker: Broker) -> Cluster:
 
 
 async def keep_sequencing(running: Sequencers, partition: int, stop: asyncio.Event) -> int:
-    """Sequence as a worker does: after any error, from the fence again. Return how often that was."""
+    """Sequence like a worker, restarting after every error. Return the number of restarts."""
     again, sequencing = 0, running.each[partition]
     while not stop.is_set():
         try:
@@ -59,7 +59,7 @@ async def keep_sequencing(running: Sequencers, partition: int, stop: asyncio.Eve
 async def test_guarantee_9_killing_a_broker_under_load_neither_loses_nor_duplicates_commands(
     broker: Broker, mortal: Cluster, tmp_path: Path
 ) -> None:
-    """`kill -9` and up again on its folder, twice: the same holds go on; who got no answer sends again."""
+    """The broker is killed and restarted twice. Publishers retry unanswered commands."""
     acknowledged: list[str] = []
     stop = asyncio.Event()
 
@@ -97,7 +97,7 @@ async def test_guarantee_9_killing_a_broker_under_load_neither_loses_nor_duplica
 
 
 async def project(projector: Projector) -> None:
-    """Project to the log's end as a worker does: after trouble, again."""
+    """Project to the end of the log, retrying after errors like a worker."""
     while True:
         with suppress(Unavailable):
             while await projector.step():
@@ -109,7 +109,7 @@ async def project(projector: Projector) -> None:
 async def test_guarantee_6_views_are_refilled_after_a_broker_loses_the_latest_facts(
     broker: Broker, mortal: Cluster, tmp_path: Path
 ) -> None:
-    """Its disk had the commands and not yet all of their facts: these are decided again, and no view is short."""
+    """The broker kept the commands but lost some of their facts, so they are decided again."""
     topic = broker.folder / "data" / f"{mortal.topic('memory.facts')}-0"
     agents = (f"agent {n}" for n in itertools.count())
     spoken = (envelope(sample_commands.add_memory("text", agent=agent)) for agent in agents)
@@ -135,7 +135,7 @@ async def test_guarantee_6_views_are_refilled_after_a_broker_loses_the_latest_fa
         await project(projector)
         assert len(store.all_rows[0]) == 3
         await running.append(next(mine))
-        with pytest.raises(Unavailable):  # the broker does not know what its numbering follows
+        with pytest.raises(Unavailable):  # the broker has lost the producer's sequence numbers
             await running.drain(0)
         await running.each[0].start()
         await running.drain(0)

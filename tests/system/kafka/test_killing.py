@@ -1,4 +1,4 @@
-"""One kill of each kind under load; `make kill` does them again and again, and prints what it took."""
+"""Each kind of kill runs once under load. `make kill` repeats them and prints timings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 RATE = 30
-"""Commands a second: what a slow machine manages beside all these processes; `make kill` has 220."""
+"""Commands per second, low enough for a slow machine. `make kill` uses 220."""
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +39,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 def test_guarantee_9_killing_freezing_or_restarting_a_process_under_load_loses_and_duplicates_nothing(
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]
 ) -> None:
-    """All that was acknowledged is there once, without a gap, and the views equal a fold of the log."""
+    """Every acknowledged write is stored once, and the views match a fold of the log."""
     still, rate, facts = strike(deployment, ACTS[kind], RATE)
     record_property("standstill_seconds", round(still, 1))
     record_property("commands_per_second", round(rate))
@@ -65,7 +65,6 @@ def test_a_published_history_gets_its_vectors_without_a_search(deployment: Deplo
 
 
 def test_each_role_has_its_own_kafka_client_id(deployment: Deployment) -> None:
-    """By the `client.id` of their groups' members."""
     with closing(KafkaAdminClient(bootstrap_servers=deployment.cluster.servers)) as admin:
         groups = admin.describe_groups([deployment.cluster.group(role) for role in ("router", "sequencer")])
     client_ids = {member["client_id"] for group in groups.values() for member in group["members"]}

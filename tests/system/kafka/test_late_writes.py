@@ -1,4 +1,4 @@
-"""A write whose caller has given up does not arrive after a network cut, and does not fail the writes of others."""
+"""An abandoned write is not delivered after a network cut, and does not fail other writes."""
 
 import asyncio
 from contextlib import closing
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.system
 
 
 def run(kafka, story):
-    """Tell a story of a log behind a path; return the commands that Kafka has then."""
+    """Run a scenario on a log behind a network path, and return the commands in Kafka."""
     cluster = kafka.topics(1)
 
     async def tell(path):

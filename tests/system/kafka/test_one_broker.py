@@ -1,4 +1,4 @@
-"""A single broker that keeps three copies of its own topics, as Kafka does unless told: it can make none of them."""
+"""A single broker cannot create its internal topics with Kafka's default replication factor of three."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def test_a_missing_transaction_coordinator_names_the_replication_setting(
     alone: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The client would look for a transaction coordinator for ever, without a word."""
+    """The client would otherwise wait silently for a transaction coordinator forever."""
     monkeypatch.setattr(kafka_transaction, "_OPENING_TIMEOUT_SECONDS", _TIMEOUT)
     with pytest.raises(Unavailable, match=r"__transaction_state.*transaction\.state\.log\.replication\.factor"):
         asyncio.run(Writer(alone, 0).open())
@@ -49,7 +49,7 @@ def test_a_missing_transaction_coordinator_names_the_replication_setting(
 def test_a_missing_group_coordinator_names_the_replication_setting(
     alone: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """So it would for the group's."""
+    """The client would otherwise wait forever."""
     monkeypatch.setattr(membership, "_COORDINATOR_TIMEOUT_SECONDS", _TIMEOUT)
 
     async def work(partition: int) -> None:

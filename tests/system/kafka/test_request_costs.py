@@ -1,4 +1,4 @@
-"""A request costs what its answer needs: Redis counts its commands, and the system the bytes that Kafka sends."""
+"""Request cost depends only on the answer, measured in Redis commands and bytes sent by Kafka."""
 
 import operator
 import os
@@ -53,7 +53,8 @@ def list_all_reads(ids, erasures):
         ("GET", "/events?user=cem&session=order", None),
         ("GET", "/events?user=cem&type=paid", None),
         ("GET", "/events?type=refunded", None),
-        ("GET", "/audit/replay?user=cem", None),  # Ann's would read her space's slot, which has everybody's sessions.
+        # Ann's replay would read her space's slot, which contains everybody's sessions.
+        ("GET", "/audit/replay?user=cem", None),
     ]
 
 
@@ -111,7 +112,7 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         samples["forget"] = [measure(("DELETE", f"/people/{one['user']}")) for one in leavers]
         return {name: Cost(*map(min, *costs)) for name, costs in samples.items()}
 
-    # No retention worker: its rounds, every five seconds, cost more than most requests and would be counted as theirs.
+    # Run no retention worker, because its periodic rounds would be counted as request costs.
     with (
         running(None, "worker", "sequencer", **settings),
         running(None, "worker", "projector", **settings) as projector,
@@ -135,7 +136,7 @@ def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
         assert statuses == [503, 200, 200], "a lost partition stops no other"
     allowed = {name: Cost(cost.commands * 2 + 60, 0, cost.sent * 1.5 + 300_000) for name, cost in small.items()}
     for name in ("forget", "/people/ann/erasure", "/people/ann/export"):
-        # They look for similar names among those of the tenant: a command for each index of a person.
+        # These search the tenant for similar names, which costs one command per person index.
         allowed[name] = allowed[name]._replace(commands=allowed[name].commands + 8 * 72)
     assert {
         name: (small[name], cost) for name, cost in large.items() if any(map(operator.gt, cost, allowed[name]))

@@ -1,4 +1,4 @@
-"""No record that an outsider writes ends a process, and only a damaged fact stops a partition."""
+"""Foreign records never crash a process, and only a damaged fact stops a partition."""
 
 import asyncio
 import json
@@ -44,7 +44,7 @@ NASTY += [b"{}", b'"\\ud800"', b"1e999", b"0@0", b"x" * 70_000]
 
 
 class RawName(str):
-    """The name of a header as clients in C and Go send it: any bytes."""
+    """A header name with arbitrary bytes, as C and Go clients can send."""
 
     __slots__ = ()
 
@@ -118,11 +118,12 @@ def test_guarantee_10_fuzzed_records_crash_no_process_and_leave_no_consumer_lag(
                 sent = []
                 for topic in [COMMANDS, INBOX, FACTS] * 200:
                     key, value, headers = mutate(draw, *draw.choice(samples.get(topic, samples[COMMANDS])))
-                    key = (key or b"k") if topic == FACTS else key  # Kafka demands one.
+                    key = (key or b"k") if topic == FACTS else key  # Compacted topics require a key.
                     sent.append(producer.send(cluster.topic(topic), value, key, headers, draw.randrange(2)))
                 producer.send(cluster.topic(COMMANDS), b"{}", b"0", [("ce_id", b"\xff" * (6 << 20))], 0).get(60)
                 assert all(future.get(60) for future in sent)
-        with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:  # A broker mends compressed names.
+        # The broker would repair header names in compressed batches.
+        with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
             named = producer.send(cluster.topic(INBOX), inbox_event("2"), b"k", [(RawName("größe"), b"1")]).get(60)
             for topic, value in product((USAGE, OUTCOMES, DEAD_LETTERS), [*NASTY, inbox_event("3")]):
                 for key in (b"\xff", b"ann", b"use/ann"):

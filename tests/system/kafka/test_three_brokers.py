@@ -1,4 +1,4 @@
-"""Three brokers with copies of everything, as in production: one may die or hang, two may not, and nothing is lost."""
+"""With three replicating brokers, writes survive the failure of one, pause without two, and are never lost."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _PARTITIONS = 2
 
 @pytest.fixture
 def three(tmp_path: Path) -> Iterator[tuple[Sequence[Broker], Cluster]]:
-    """Start them, and create topics as for production. Only the first broker is named to clients."""
+    """Start the brokers and create replicated topics. Clients are given only the first broker."""
     try:
         started = start_cluster(tmp_path / "kafka")
     except CannotStart as error:
@@ -48,7 +48,7 @@ def three(tmp_path: Path) -> Iterator[tuple[Sequence[Broker], Cluster]]:
 
 
 async def described(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return what the brokers say of each partition of our topics."""
+    """Return the brokers' metadata for each partition of our topics."""
     admin = cluster.admin()
     try:
         await admin.start()
@@ -81,13 +81,13 @@ async def leader(cluster: Cluster, topic: str) -> int:
 
 @dataclass
 class Load:
-    """Commands that were acknowledged, and how many of each partition."""
+    """The acknowledged commands, and their count per partition."""
 
     acknowledged: list[str]
     each: list[int]
 
     async def goes_on(self) -> None:
-        """Wait until each partition has taken some more."""
+        """Wait until every partition has accepted more commands."""
         wanted = [number + 10 for number in self.each]
         await until_async(
             lambda: all(has >= wants for has, wants in zip(self.each, wanted, strict=True)), 0.05, timeout=240
@@ -96,7 +96,7 @@ class Load:
 
 @asynccontextmanager
 async def load(cluster: Cluster, running: Sequencers) -> AsyncIterator[Load]:
-    """Publish and sequence as gateways and workers do: after trouble, again."""
+    """Publish and sequence, retrying after errors as gateways and workers do."""
     stop, done = asyncio.Event(), Load([], [0] * _PARTITIONS)
     log = KafkaLog(cluster)
     await log.start()
@@ -138,10 +138,10 @@ async def load(cluster: Cluster, running: Sequencers) -> AsyncIterator[Load]:
 async def test_guarantee_9_a_broker_that_dies_or_hangs_is_replaced_and_loses_nothing(
     three: tuple[Sequence[Broker], Cluster], tmp_path: Path
 ) -> None:
-    """Only one broker was named to the clients, and it dies first.
+    """The only bootstrap broker dies first.
 
-    Then a leader hangs, with its connections open: its successors are found long before the client would give it up.
-    With two brokers down, nothing is acknowledged; when one is back, everything goes on.
+    Then a leader hangs with its connections open, and clients must find the new leader well before their timeout. With
+    two brokers down, nothing is acknowledged until one returns.
     """
     brokers, cluster = three
     await in_sync(cluster)
@@ -169,7 +169,7 @@ async def test_guarantee_9_a_broker_that_dies_or_hangs_is_replaced_and_loses_not
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(3):
                     await done.goes_on()
-            assert len(done.acknowledged) - before <= 8  # those on their way
+            assert len(done.acknowledged) - before <= 8  # writes that were in flight
             await asyncio.to_thread(first.start)
             await done.goes_on()
         for sequencing in running.each:

@@ -1,4 +1,4 @@
-"""`mnemolog topics` on a real Kafka: made as declared, compared in full, and never changed silently."""
+"""`mnemolog topics` on real Kafka creates and checks topics, and never changes them silently."""
 
 from __future__ import annotations
 
@@ -34,7 +34,6 @@ def prefix() -> str:
 
 
 def test_the_check_passes_once_the_topics_are_created(kafka: Kafka, prefix: str) -> None:
-    """Before, check names every topic; after, none; made again, nothing happens."""
     code, said = kafka.command("check", partitions=2, prefix=prefix)
     assert (code, said.count("is missing")) == (1, len(TOPICS))
     code, said = kafka.command("create", partitions=2, prefix=prefix)
@@ -45,7 +44,7 @@ def test_the_check_passes_once_the_topics_are_created(kafka: Kafka, prefix: str)
 
 
 def test_create_does_not_change_an_existing_topic(kafka: Kafka, prefix: str) -> None:
-    """A topic made by somebody else keeps its settings; what differs is said, the others are made."""
+    """It reports the differences and creates the other topics."""
 
     async def made_by_hand() -> None:
         admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers)
@@ -67,8 +66,8 @@ def test_create_does_not_change_an_existing_topic(kafka: Kafka, prefix: str) -> 
 
 
 def test_checking_a_topic_does_not_create_it(kafka: Kafka, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A Kafka with its own defaults makes whatever topic a client names; a first `create` finds none all the same."""
-    monkeypatch.setattr(admin_client, "MetadataRequest", MetadataRequest)  # the client as it comes
+    """By default, Kafka creates any topic that a client mentions."""
+    monkeypatch.setattr(admin_client, "MetadataRequest", MetadataRequest)  # the unpatched client
     for _ in range(2):
         code, said = kafka.command("check", partitions=4, prefix=prefix)
         assert (code, said.count("is missing")) == (1, len(TOPICS))
@@ -77,7 +76,7 @@ def test_checking_a_topic_does_not_create_it(kafka: Kafka, prefix: str, monkeypa
 
 
 def test_a_running_client_does_not_recreate_a_deleted_topic(kafka: Kafka, prefix: str) -> None:
-    """Whoever removes the topics to begin anew would find them there, with one partition and other settings."""
+    """Otherwise, deleted topics would reappear with one partition and the wrong settings."""
 
     async def named() -> list[str]:
         client = Cluster(kafka.servers).consumer()
@@ -111,13 +110,12 @@ def test_no_worker_starts_on_topics_that_would_lose_data(kafka: Kafka, topic: st
 
 
 def test_no_worker_starts_without_its_topics(kafka: Kafka, prefix: str) -> None:
-    """It says once which command makes them, and does not have Kafka make them."""
     with pytest.raises(Unavailable, match=f"^[^;]*no topic [^;]*{prefix}memory.facts[^;]*mnemolog topics create[^;]*$"):
         asyncio.run(KafkaLog(Cluster(kafka.servers, 2, prefix)).start())
 
 
 def test_optional_settings_can_be_skipped_by_name(kafka: Kafka, prefix: str) -> None:
-    """They are not asked for, and what follows is said; those without which records are lost cannot be left out."""
+    """The consequences are printed. Settings that prevent data loss cannot be skipped."""
     accepted = ["compression.type", "min.cleanable.dirty.ratio"]
     code, said = kafka.command("create", partitions=1, prefix=prefix, accept=accepted)
     assert code == 0
@@ -132,7 +130,7 @@ def test_optional_settings_can_be_skipped_by_name(kafka: Kafka, prefix: str) -> 
 
 
 def test_check_compares_replicas_if_asked(kafka: Kafka, prefix: str) -> None:
-    """Production says `--replication 3 --min-insync 2`; what a test cluster has by default is not compared."""
+    """Replication is checked only with options such as `--replication 3 --min-insync 2`."""
     kafka.command("create", partitions=1, prefix=prefix, replication=1)
     assert kafka.command("check", partitions=1, prefix=prefix)[0] == 0
     code, said = kafka.command("check", partitions=1, prefix=prefix, replication=3, min_insync=2)
@@ -143,7 +141,6 @@ def test_check_compares_replicas_if_asked(kafka: Kafka, prefix: str) -> None:
 def test_the_command_line_reads_options_and_variables(
     kafka: Kafka, prefix: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Servers and partitions come from either; wrong ones are named; show prints what is in force."""
     monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", prefix)
     assert main(["topics", "create"]) == 2
     assert "MNEMOLOG_KAFKA" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""The two example projections end with what the API shows, also after an erasure and an aborted transaction."""
+"""Both example projections match the API, even after an erasure and an aborted transaction."""
 
 import asyncio
 import sqlite3
@@ -68,7 +68,7 @@ def run_agent(program, folder):
 
 
 def test_the_example_is_exact_after_a_kill_and_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch):
-    """The second transaction is aborted. Faust alone passes one gap with each commit."""
+    """The second transaction is aborted. By itself, Faust skips only one gap per commit."""
     cluster = kafka.topics(1)
     surround(monkeypatch, cluster, "redis://127.0.0.1:1")
     monkeypatch.setenv("BROKER_SESSION_TIMEOUT", "10")  # Kafka waits that long for the killed agent.

@@ -1,4 +1,4 @@
-"""One script gives the same facts on a folder, over HTTP and on Kafka, but for ids, secrets, times and `source`."""
+"""One script produces the same facts on a folder, HTTP and Kafka, except for ids, secrets, times and `source`."""
 
 from __future__ import annotations
 
@@ -31,10 +31,9 @@ _UNLIKE = {"source", "ce_time"}
 
 
 class Script:
-    """What an agent does, one command after the other; `commands` are their ids in this order."""
+    """An agent's sequence of commands. `commands` lists their ids in order."""
 
     def __init__(self, agent: Publisher) -> None:
-        """Publish with this one."""
         self.agent = agent
         self.commands: list[str] = []
         self.told: list[str] = []
@@ -49,13 +48,13 @@ class Script:
         return outcome
 
     def made(self, receipt: Receipt) -> str:
-        """Wait for an acceptance and return the id of what was made."""
+        """Wait for acceptance and return the id of the created item."""
         result = self.done(receipt).result
         assert isinstance(result, Accepted), result
         return result.facts[0].subject
 
     def run(self) -> None:
-        """Say something of every kind."""
+        """Publish every kind of command."""
         agent, done = self.agent, self.done
         space = self.made(agent.create_space(user=USER, description="Über uns", deduplication_key="K1"))
         done(agent.create_space(user=USER, deduplication_key="K1"))
@@ -89,7 +88,7 @@ class Script:
 def normalize_facts(facts: Sequence[FactRecord], commands: Sequence[str]) -> list[str]:
     """Return the facts of the script's commands in its order, ids numbered as they appear, times and hashes blanked."""
     place = {command: number for number, command in reversed(list(enumerate(commands)))}
-    erased = {fact.key for fact in facts if fact.value is None}  # Kafka's cleaner takes them some time later
+    erased = {fact.key for fact in facts if fact.value is None}  # Kafka compacts these later
     ours = [f for f in facts if f.key not in erased and f.headers.get("command") in place]
     ours.sort(key=lambda fact: (place[fact.headers["command"]], int(fact.headers["index"])))
     numbers: dict[str, int] = {}
@@ -139,7 +138,7 @@ async def _facts(folder: FolderFiles) -> list[FactRecord]:
 def test_one_script_gives_the_same_facts_on_every_transport(
     over_http: tuple[Script, list[FactRecord]], on_folder: tuple[Script, list[FactRecord]], kafka: Kafka, tmp_path: Path
 ) -> None:
-    """Every header and every body, erasure included; and the same outcomes, refusals and repeats among them."""
+    """Compares all headers, bodies and outcomes, including erasures, rejections and retries."""
     here, here_facts = over_http
     cluster = replace(kafka.topics(), poll=0.02, fetch_wait=20)
     options = {"tenant": "local", "actor": "anonymous", "topic_prefix": cluster.prefix}

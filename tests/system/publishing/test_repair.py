@@ -136,7 +136,7 @@ def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluste
     ]
     send(cluster, *printed, *others)
     attributes = {f"ce_{name}": text for name, text in json.loads(make_event("binary")).items() if name != "data"}
-    # The headers do not count for a whole event, which is what `publish` would read.
+    # Headers are ignored for a structured event, which is what `publish` would read.
     send(cluster, json.dumps(WRONG).encode(), others[3], headers=headers_of(attributes))
     asyncio.run(decide())
 

@@ -1,4 +1,4 @@
-"""One event goes through every pair of entrances that share a credential, also across an upgrade."""
+"""Send one event through every pair of entry points that share a credential, also across an upgrade."""
 
 import itertools
 import json

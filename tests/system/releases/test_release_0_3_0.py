@@ -1,4 +1,4 @@
-"""The client of 0.3.0 works with this server, and the turns, undos and exports that it has stored open whole."""
+"""The 0.3.0 client works with this server, and turns, undos and exports from 0.3.0 open intact."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What earlier releases have stored in use reads the same today, and verifies."""
+"""Data written by earlier releases still reads the same and verifies."""
 
 import json
 import os
@@ -46,7 +46,7 @@ def drop_new_fields(read, released):
 @pytest.mark.parametrize("commit", [LAST_RELEASE, "f97b024b"])
 def test_the_stories_of_the_laws_read_the_same_and_verify(commit, tmp_path):
     source = unpack_release(commit, tmp_path / "release")
-    if commit == "f97b024b":  # 0.6.0 is older than the laws, and plays those of 0.7.0.
+    if commit == "f97b024b":  # 0.6.0 predates the laws, so it runs those of 0.7.0.
         commit = "3dc87f58"
     unpack_release(commit, source, ["tests/support"])
     run_python(source, play_laws.__file__, tmp_path)
@@ -63,7 +63,7 @@ def test_the_stories_of_the_laws_read_the_same_and_verify(commit, tmp_path):
 
 @pytest.mark.parametrize("commit", ["f97b024b", "049be9c5", "98a79b85", "a7fbf969", "38f171e3"])
 def test_views_that_0_7_0_has_continued_verify(commit, tmp_path):
-    """0.7.0 folded an erased message in another way than 0.2.0 to 0.6.0, under the same version of the views."""
+    """0.7.0 folded erased messages differently from 0.2.0 to 0.6.0, without changing the view version."""
     data = tmp_path / "data"
     run_python(unpack_release(commit, tmp_path / "first"), "-c", ERASING_PROGRAM, data, "before", "both")
     run_python(unpack_release("3dc87f58", tmp_path / "second"), "-c", ERASING_PROGRAM, data, "both", "after")

@@ -109,7 +109,7 @@ class Balancer(socketserver.ThreadingTCPServer):
 
 
 async def append_newer_command(cluster):
-    """Append what a gateway that was updated too early would send: f761e94 has no `name`."""
+    """Append a command from a prematurely upgraded gateway, with a `name` that f761e94 does not know."""
     command = encode_command(envelope(sample_commands.add_message(), tenant="early"))
     value = json.loads(command.value)
     value["parts"][0]["name"] = "Ann"
@@ -127,7 +127,7 @@ def publish(cluster, user, **attributes):
 
 
 def publish_before_upgrade(cluster, commit):
-    """Send a memory. 0.4.0 also gets a subject as `question`, which it stores as it came; so must an audit."""
+    """Send a memory. For 0.4.0, also send a subject as `question`, which audits must accept as stored."""
     publish(cluster, "early-bird")
     if commit != "98a79b85":
         return
@@ -155,7 +155,7 @@ def publish_message(cluster, event_id, role, **fields):
 
 
 def undo_published_question(cluster, url):
-    """Leave a withdrawn question in the old snapshot, and a late reply that only 0.5.0 lets stand."""
+    """Leave a withdrawn question in the old snapshot, and a late reply that only 0.5.0 keeps."""
     publish_message(cluster, "question", "user")
     with Memory(url) as memory:
         until(memory.conversation("chat", user="una").messages)
@@ -258,7 +258,7 @@ def replace_worker(stack, role, old_workers):
 
 
 def assert_nothing_is_replayed(stack, router):
-    """What the old router has forwarded is not sent again, although the offsets are lost."""
+    """Check that events forwarded by the old router are not resent after the offsets are lost."""
     cluster = stack.cluster
     router.stop()
     with contextlib.closing(KafkaAdminClient(bootstrap_servers=cluster.servers)) as admin:
@@ -320,7 +320,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router"):
             after[role] = replace_worker(stack, role, before)
             let_client_work()
-        if commit in WITH_QDRANT:  # The old projector and gateway meet the inbox's positions in the log.
+        if commit in WITH_QDRANT:  # The old projector and gateway encounter inbox positions in the log.
             until(lambda: asyncio.run(has_positions(cluster)), pause=1, timeout=180)
             let_client_work()
             assert "passed over" not in before["projector"].log.read_text()

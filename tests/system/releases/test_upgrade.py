@@ -1,4 +1,4 @@
-"""What an earlier release has written gives the same answers now. That release's own code runs, from git's history."""
+"""Data from an earlier release gives the same answers now. The old code is run from git history."""
 
 import shutil
 import uuid
@@ -23,7 +23,8 @@ def record_answers(http, release):
     left_out = ["changes", "preview", *(["search"] if release.name.startswith("fd3f048") else [])]
     lasting = [read for read in list_reads(**store_ann(http)) if not any(word in read[1] for word in left_out)]
     for _, path, body in lasting:
-        if path == "/memories/search":  # the releases searched the past by meaning alone; now words count by default
+        # Old releases searched the past only by meaning, but the default now includes words.
+        if path == "/memories/search":
             body["mode"] = "meaning"
     responses = [(read, send(http, *read)) for read in lasting]
     answers = [(read, response.json()) for read, response in responses if response.is_success]
@@ -73,7 +74,7 @@ def test_redis_is_upgraded_by_projectors_or_by_a_rebuild(release, rebuild, kafka
         "token_key": "5e" * 32,
     }
     settings |= {"topic_prefix": f"t{uuid.uuid4().hex[:8]}.", "data": tmp_path}
-    # The first release cannot create topics on a Kafka that makes each one that is asked for, as this one does.
+    # The first release cannot create topics on a broker with auto-creation, like this one.
     run(None if release.name.startswith("fd3f048") else release, "topics", "create", **settings)
     with running(release, "worker", "all", **settings), serving(release, "--no-auth", **settings) as http:
         answers = record_answers(http, release)

@@ -1,4 +1,4 @@
-"""A server and an issuer that speak over HTTP: tokens open both faces, and keys rotate under the running server."""
+"""Tokens from a real OIDC issuer work on both APIs, and keys rotate while the server runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 def test_guarantee_8_oidc_tokens_access_only_their_own_tenant_and_keys_rotate_without_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What one tenant has written, a token of another does not find; a withdrawn key opens nothing any more."""
+    """Tokens signed with a withdrawn key are rejected."""
     with issuing() as issuer:
         told = {"oidc_issuer": issuer.url, "oidc_audience": AUDIENCE, "oidc_pause": "0.01", "model": "hashing"}
         for name, value in told.items():

@@ -1,4 +1,4 @@
-"""Every role on a Kafka that lets nobody in by default, with exactly the rules of docs/kafka/security.md."""
+"""Run every role on a deny-by-default Kafka, with exactly the ACLs from docs/kafka/security.md."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ TYPES = {
     "transactional id": ResourceType.TRANSACTIONAL_ID,
 }
 MEMORIES = 600
-"""Updates of one memory: more than are erased in one step."""
+"""More updates of one memory than can be erased in one step."""
 
 
 def rules(prefix: str) -> list[ACL]:
@@ -72,7 +72,6 @@ class Roles:
     """Processes, each logged in as the role that it has."""
 
     def __init__(self, secured: Secured, cluster: Cluster, folder: Path, stack: ExitStack) -> None:
-        """Name the servers."""
         self.secured, self.cluster, self.folder, self.stack = secured, cluster, folder, stack
 
     def settings(self, role: str) -> dict[str, object]:
@@ -85,7 +84,7 @@ class Roles:
             "kafka_sasl": "PLAIN",
             "kafka_password": PASSWORDS[role],
             "model": "hashing",
-            "extract_url": "http://127.0.0.1:1/v1",  # asked for nothing, as no session is due
+            "extract_url": "http://127.0.0.1:1/v1",  # never called, because no session is due
             "extract_model": "none",
         }
 
@@ -103,13 +102,13 @@ class Roles:
         return log
 
     def options(self, role: str) -> dict[str, object]:
-        """Return what a publisher of that role connects with."""
+        """Return the connection options for a publisher with this role."""
         return dict(kafka_options(Settings(**self.settings(role))))  # type: ignore[arg-type]
 
 
 @pytest.fixture
 def roles(secured: Secured, tmp_path: Path) -> Iterator[Roles]:
-    """Return topics of one partition with the rules of the page, and nobody at work yet."""
+    """Return single-partition topics with the documented ACLs, and no running processes."""
     cluster = secured.kafka.topics(1)
     admin = KafkaAdminClient(bootstrap_servers=cluster.servers, **cluster.options)
     try:
@@ -121,7 +120,7 @@ def roles(secured: Secured, tmp_path: Path) -> Iterator[Roles]:
 
 
 def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
-    """Commands are decided and heard, views made, retention runs, and a large erasure comes to its end."""
+    """Covers deciding, outcomes, projection, retention and a large erasure."""
     logs = [
         roles.start(role, "worker", role) for role in ("sequencer", "projector", "retention", "extraction", "router")
     ]
@@ -156,13 +155,13 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
         asyncio.run(wait_forwarded(own, 120))
     for role, readable in (("sequencer", False), ("gateway", False), (USER, True)):  # An audit works for all three.
         assert bool(asyncio.run(read_dead_letters(replace(roles.cluster, options=roles.options(role))))) is readable
-    roles.stack.close()  # with that, the gateway writes what was read to the usage log
+    roles.stack.close()  # stopping makes the gateway flush its usage log
     for log in logs:
         assert "AuthorizationFailed" not in log.read_text()
 
 
 def test_the_documented_acls_suffice_for_the_vectors_worker(roles: Roles) -> None:
-    """Such a worker's own way to Kafka, with nothing in the place of Qdrant."""
+    """Uses the worker's real Kafka connection, without Qdrant."""
     settings = Settings(**roles.settings("vectors"))  # type: ignore[arg-type]
     read = list[int]()
 
@@ -188,7 +187,7 @@ async def read_dead_letters(cluster: Cluster) -> set[str]:
 
 
 async def texts(cluster: Cluster) -> int:
-    """Count the facts with a text that the log has, as an auditor reads it."""
+    """Count the facts that still contain a text, reading the log as an auditor."""
     log = KafkaLog(cluster)
     try:
         newest = {record.key: record.value for record in await everything(log, "facts", 0)}
@@ -198,7 +197,7 @@ async def texts(cluster: Cluster) -> int:
 
 
 def test_a_publisher_without_an_acl_is_rejected(roles: Roles) -> None:
-    """The broker of this test does not let in whoever has none: else the other test would say nothing."""
+    """This proves that the broker enforces ACLs, which the other tests rely on."""
     with pytest.raises((NotAllowed, TopicMissing), match="ACL"):
         Publisher(
             roles.cluster.servers, tenant="acme", actor="agent/x", topic_prefix="other.", **roles.options("agent")

@@ -1,4 +1,4 @@
-"""`mnemolog demo` tells its story. It leaves nothing in a deployment that is kept, and takes nothing from it."""
+"""`mnemolog demo` runs, and neither leaves nor removes data in an existing deployment."""
 
 import json
 import re

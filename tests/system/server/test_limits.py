@@ -1,4 +1,4 @@
-"""Each stated limit, just below and just above, on a server whose memory and processor time are capped."""
+"""Test each documented limit just below and above it, on a server with capped memory and CPU time."""
 
 import gzip
 import json

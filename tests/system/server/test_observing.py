@@ -1,4 +1,4 @@
-"""What a server tells of itself while it works: figures, spans and a log, and in none of them what a caller wrote."""
+"""A server's metrics, traces and logs, none of which may contain a caller's text."""
 
 from __future__ import annotations
 
@@ -31,7 +31,6 @@ class Collector:
     """A receiver of OTLP over HTTP."""
 
     def __init__(self) -> None:
-        """Listen."""
         self.received: list[ExportTraceServiceRequest] = []
         received = self.received
 
@@ -53,7 +52,7 @@ class Collector:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The standard variables that lead here."""
+        """The standard environment variables that point to this collector."""
         where = f"http://127.0.0.1:{self._server.server_port}"
         return {"OTEL_EXPORTER_OTLP_ENDPOINT": where, "OTEL_BSP_SCHEDULE_DELAY": "200"}
 
@@ -70,7 +69,6 @@ class Collector:
         return found
 
     def close(self) -> None:
-        """Stop."""
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
@@ -78,14 +76,13 @@ class Collector:
 
 @pytest.fixture
 def collector() -> Iterator[Collector]:
-    """Return a receiver of spans."""
     made = Collector()
     yield made
     made.close()
 
 
 def environment(**more: str) -> dict[str, str]:
-    """Return variables without what a developer has set."""
+    """Return an environment without the developer's own settings."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("MNEMOLOG_", "OTEL_"))}
     return kept | {"MNEMOLOG_MODEL": "hashing"} | more
 
@@ -99,7 +96,7 @@ EXPECTED = ("POST /v1/memories", "decide memory.add-memory.v1", "projector memor
 
 
 def test_a_command_is_traced_from_the_request_to_the_index(collector: Collector, tmp_path: Path) -> None:
-    """The request's span is a child of the caller's, and those of the workers are its children; sent at a stop, too."""
+    """The request span is a child of the caller's span and the parent of the workers' spans."""
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=environment(**collector.environment))
     try:
         server.wait_ready()
@@ -120,7 +117,7 @@ def test_a_trace_is_propagated_through_the_topics(
 ) -> None:
     """Gateway, sequencer and projector are processes of their own, and the records carry the trace between them.
 
-    The gateway keeps an index of its own, which waits for no partition that has no facts.
+    The gateway keeps its own index, which does not wait for empty partitions.
     """
     deployment = Deployment(kafka, redis, tmp_path, ("sequencer", "projector"))
     deployment.environment.update(collector.environment)
@@ -153,7 +150,7 @@ def test_a_trace_is_propagated_through_the_topics(
 
 
 def test_the_log_reports_when_search_is_ready(tmp_path: Path) -> None:
-    """The model takes a while to load: whoever has started the server sees the end of it where he started it."""
+    """The model loads slowly, so the operator needs to see when it is done."""
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=environment())
     try:
         server.wait_ready()
@@ -163,7 +160,7 @@ def test_the_log_reports_when_search_is_ready(tmp_path: Path) -> None:
 
 
 def test_logs_metrics_and_spans_never_contain_a_callers_text(collector: Collector, tmp_path: Path) -> None:
-    """Good requests and bad ones, with a canary wherever a caller may write; at the most talkative level."""
+    """Valid and invalid requests carry a canary in every field, at the debug log level."""
     canary = f"canary-{uuid.uuid4().hex}"
     variables = environment(
         MNEMOLOG_LOG_FORMAT="json", MNEMOLOG_LOG_LEVEL="debug", MNEMOLOG_METRICS_TOKEN="t", **collector.environment

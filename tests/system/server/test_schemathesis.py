@@ -1,8 +1,8 @@
-"""Requests of every form that the server's own OpenAPI document allows, and of many that it does not, by Schemathesis.
+"""Schemathesis sends valid and invalid requests generated from the server's OpenAPI document.
 
-Its examples, the edges of every parameter and body, and random ones, against a real server. No answer is a 5xx, and
-each has the form that the document says. The ids in paths are of things that exist, so that requests come further than
-to a 404. More of them: `SCHEMATHESIS_EXAMPLES=500`, and `SCHEMATHESIS_SEED` for a failure's seed, which it prints.
+It uses examples, boundary values and random values against a real server. Every response must match the document, and
+none may be a 5xx. Paths use existing ids, so requests get past the 404 check. Set `SCHEMATHESIS_EXAMPLES=500` for more
+cases, and `SCHEMATHESIS_SEED` to reproduce a failure.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 CHECKS = "not_a_server_error,content_type_conformance,response_schema_conformance"
 ENDS = ("/api/v2/memory/{space}/", "/api/v2/memory/{space}/sessions/{session}/")
-"""Paths whose DELETE would leave nothing for the rest."""
+"""Deleting these would break the remaining requests."""
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 def described(server: ServerProcess, path: Path, ids: dict[str, list[Any]]) -> Path:
     """Write the server's document to a file, with these ids in its paths."""
-    with urllib.request.urlopen(f"{server.url}/openapi.json", timeout=20) as answer:  # noqa: S310 -- our own
+    with urllib.request.urlopen(f"{server.url}/openapi.json", timeout=20) as answer:  # noqa: S310 -- our own server
         document = json.loads(answer.read())
     for name, methods in document["paths"].items():
         if name in ENDS:
@@ -61,7 +61,7 @@ def described(server: ServerProcess, path: Path, ids: dict[str, list[Any]]) -> P
 
 
 def tried(server: ServerProcess, document: Path, authorization: str, paths: str) -> None:
-    """Expect that no request fails a check."""
+    """Run Schemathesis and check that it passes."""
     command = [
         str(Path(sys.executable).with_name("schemathesis")), "run", str(document), "--url", server.url,
         "--header", f"Authorization: {authorization}", "--include-path-regex", paths,
@@ -75,7 +75,7 @@ def tried(server: ServerProcess, document: Path, authorization: str, paths: str)
 
 
 def test_guarantee_10_no_request_to_v1_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
-    """SAP's face, commands and the auditor's pages, by a client who may do all of it."""
+    """Covers the SAP API, commands and audit routes, with a fully privileged client."""
     made = run_json(
         "clients", "create", "--tenant", "acme", "--role", "auditor", "--role", "admin", "--data", str(server.data)
     )
@@ -88,7 +88,7 @@ def test_guarantee_10_no_request_to_v1_causes_a_server_error(server: ServerProce
 
 
 def test_guarantee_10_no_request_to_v2_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
-    """DataRobot's face, by a user with a space, a session and its events."""
+    """Covers the DataRobot API, with an existing space, session and events."""
     made = run_json("tokens", "create", "--tenant", "acme", "--user", "ann", "--data", str(server.data))
     api = Api(server.url, made["token"])
     space = api("POST", "/api/v2/memory/new/", {}).body["memorySpaceId"]
@@ -101,7 +101,7 @@ def test_guarantee_10_no_request_to_v2_causes_a_server_error(server: ServerProce
 
 
 def test_guarantee_10_no_request_to_the_native_api_causes_a_server_error(server: ServerProcess, tmp_path: Path) -> None:
-    """Memories and conversations, by a program of the whole tenant."""
+    """Covers memories and conversations, with a tenant-wide token."""
     made = run_json("tokens", "create", "--tenant", "native", "--data", str(server.data))
     api = Api(server.url, made["token"])
     ids = [api("POST", "/memories", {"text": f"fact {n}", "user": "ann"}).body["id"] for n in range(8)]

@@ -1,4 +1,4 @@
-"""Shared memories on real servers: a large undo that is killed halfway, and a partition that is away."""
+"""Shared memories on real servers: a large undo that is killed halfway, and an unavailable partition."""
 
 import contextlib
 import itertools

@@ -1,4 +1,4 @@
-"""Slow and broken clients of a real server: what they begin and do not finish harms nobody and stores nothing."""
+"""Incomplete requests from slow or broken clients store nothing and do not affect other clients."""
 
 from __future__ import annotations
 
@@ -34,7 +34,6 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 @pytest.fixture
 def api(server: ServerProcess) -> Api:
-    """Return a client."""
     return api_of(server)
 
 
@@ -45,7 +44,7 @@ def connected(server: ServerProcess) -> socket.socket:
 
 
 def head(api: Api, length: int) -> bytes:
-    """Return the head of a request that adds a memory."""
+    """Return the headers of a request that adds a memory."""
     lines = ["POST /v1/memories HTTP/1.1", "Host: x", f"Authorization: Bearer {api.token}", f"Content-Length: {length}"]
     return "\r\n".join([*lines, "", ""]).encode()
 
@@ -63,7 +62,7 @@ def count(api: Api) -> int:
 
 
 def test_guarantee_10_a_half_sent_request_stores_nothing_and_blocks_nobody(server: ServerProcess, api: Api) -> None:
-    """Cut anywhere, in its head or in its body, and hung up on: others are served meanwhile, and nothing is kept."""
+    """The request is cut off in its headers or its body."""
     before = count(api)
     whole = json.dumps({**INVOKER, "content": "never whole"}).encode()
     request = head(api, len(whole)) + whole
@@ -78,7 +77,7 @@ def test_guarantee_10_a_half_sent_request_stores_nothing_and_blocks_nobody(serve
 
 
 def test_a_client_that_disconnects_before_the_response_does_not_affect_others(server: ServerProcess, api: Api) -> None:
-    """Its write may be kept or not, once; the server goes on."""
+    """Its write is stored at most once."""
     before = count(api)
     for number in range(20):
         body = json.dumps({**INVOKER, "content": f"hung up {number}"}).encode()
@@ -91,7 +90,7 @@ def test_a_client_that_disconnects_before_the_response_does_not_affect_others(se
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="memory is read from /proc")
 def test_memory_is_bounded_under_200_connections(server: ServerProcess, api: Api) -> None:
-    """Each has announced a body of 64 MiB and sends as much of it as the server takes: refused, and never kept."""
+    """Each connection announces a 64 MiB body and sends as much as the server accepts."""
     for number in range(10):
         assert api.add(number).status == 201
     before = resident(server)
@@ -121,7 +120,7 @@ def test_memory_is_bounded_under_200_connections(server: ServerProcess, api: Api
     ids=["head", "trailer"],
 )
 def test_endless_headers_are_rejected_without_being_buffered(server: ServerProcess, api: Api, begun: bytes) -> None:
-    """Neither before a body nor after it: the server answers 400 or hangs up long before it has grown."""
+    """This applies to both headers and trailers."""
     assert api.add(1).status == 201
     before = resident(server)
     with connected(server) as endless:
@@ -133,7 +132,7 @@ def test_endless_headers_are_rejected_without_being_buffered(server: ServerProce
 
 
 def test_long_pipelined_bodies_do_not_count_against_the_header_limit(server: ServerProcess, api: Api) -> None:
-    """Two requests sent at once, the first with a body of 800 kB in 50,000 pieces: both are answered."""
+    """Two requests are sent together, the first with an 800 kB body in 50,000 chunks."""
     whole = json.dumps({**INVOKER, "content": "x", "metadata": {"long": "x" * 800_000}}).encode()
     pieces = [whole[at : at + 16] for at in range(0, len(whole), 16)]
     chunked = b"".join(b"%x\r\n%b\r\n" % (len(piece), piece) for piece in pieces) + b"0\r\n\r\n"
@@ -148,7 +147,7 @@ def test_long_pipelined_bodies_do_not_count_against_the_header_limit(server: Ser
 def test_guarantee_10_the_body_of_a_request_with_an_http_2_upgrade_header_is_read(
     server: ServerProcess, api: Api, cut: int | None
 ) -> None:
-    """Java's client offers it with each request: the body arrives whole, and what is in it is no other request."""
+    """Java's client sends this header with every request. The body must not be parsed as another request."""
     hidden = "\r\nDELETE /v1/memories(none) HTTP/1.1\r\nHost: x\r\n\r\n"
     text = f"behind an offer {cut}{hidden}"
     body = json.dumps({**INVOKER, "content": text}).encode()
@@ -167,7 +166,7 @@ def test_guarantee_10_the_body_of_a_request_with_an_http_2_upgrade_header_is_rea
 
 
 def test_a_filter_may_make_the_url_longer_than_64_kib(server: ServerProcess, api: Api) -> None:
-    """Names of 4,096 characters, each percent-encoded in nine: longer than the parser's own 64 KiB."""
+    """Each name has 4,096 characters that take nine bytes each when percent-encoded."""
     agent, invoker = "記" * 4_096, "憶" * 4_096
     kept = api("POST", "/v1/memories", {"agentID": agent, "invokerID": invoker, "content": "a long name"})
     wanted = quote(f"agentID eq '{agent}' and invokerID eq '{invoker}'")
@@ -176,7 +175,6 @@ def test_a_filter_may_make_the_url_longer_than_64_kib(server: ServerProcess, api
 
 
 def test_guarantee_10_invalid_http_is_rejected_and_the_server_keeps_running(server: ServerProcess, api: Api) -> None:
-    """Bytes of another protocol, a head without end, a length that is none: an error or a closed connection."""
     for sent in (
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"GET /v1/memories HTTP/9.9\r\n\r\n",

@@ -1,4 +1,4 @@
-"""A server that is interrupted at the terminal, once or impatiently: it ends, also while it loads its model."""
+"""A server exits after one or two interrupts, even while loading its model."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ QDRANT = {"MNEMOLOG_QDRANT": "http://127.0.0.1:1"}
 
 @pytest.fixture
 def endless(tmp_path: Path) -> str:
-    """Return a model that is never loaded: nobody ever writes into one of its files."""
+    """Return a model that never finishes loading, because one file is an unwritten FIFO."""
     model = tmp_path / "model"
     model.mkdir()
     os.mkfifo(model / "modules.json")
@@ -32,9 +32,9 @@ def endless(tmp_path: Path) -> str:
 
 
 def interrupted(folder: Path, times: int, model: str, **settings: str) -> tuple[int, str]:
-    """Start a server and interrupt it so often; return its exit code, which must come soon, and its log."""
+    """Start a server, interrupt it the given number of times, and return its exit code and log."""
     log = folder / "log"
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored here, it would be by the server, too
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # the server would inherit an ignored SIGINT
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data", str(folder / "data")]
     environment = {**os.environ, "MNEMOLOG_MODEL": model, **settings}
     with log.open("w") as said, subprocess.Popen(command, stdout=said, stderr=said, env=environment) as server:
@@ -53,7 +53,6 @@ def interrupted(folder: Path, times: int, model: str, **settings: str) -> tuple[
 def test_an_interrupt_ends_a_server_that_is_loading_its_model(
     tmp_path: Path, endless: str, settings: dict[str, str]
 ) -> None:
-    """It does not wait for the model, and nothing is wrong with that."""
     code, said = interrupted(tmp_path, 1, endless, **settings)
     assert code == 130
     assert "Traceback" not in said
@@ -61,7 +60,7 @@ def test_an_interrupt_ends_a_server_that_is_loading_its_model(
 
 @pytest.mark.parametrize("loading", [False, True])
 def test_a_second_interrupt_leaves_no_process(tmp_path: Path, endless: str, *, loading: bool) -> None:
-    """It may cut the waiting for one part of the server short, and the others are stopped all the same."""
+    """It may cut short the wait for one component, but the others are still stopped."""
     interrupted(tmp_path, 2, endless if loading else "hashing")
     with SequencingLock(FolderFiles(tmp_path / "data")):
         pass

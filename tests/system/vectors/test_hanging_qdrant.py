@@ -1,4 +1,4 @@
-"""A gateway's search, with a Qdrant that is paused: words serve, and the timeout is paid once."""
+"""While Qdrant hangs, a gateway falls back to keyword search and waits for the timeout only once."""
 
 import asyncio
 import os

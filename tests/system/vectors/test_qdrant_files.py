@@ -1,4 +1,4 @@
-"""What a Qdrant server's files keep of erased points, as the receipt and docs/kafka/erasure.md say. `-s` shows it."""
+"""Check what Qdrant's files retain of erased points, as docs/kafka/erasure.md describes. `-s` prints it."""
 
 import asyncio
 import base64
@@ -31,7 +31,7 @@ def make_point(number, scope):
 
 
 def search_files(folder, points):
-    """Count what the files have of these points, by kind and place."""
+    """Count the traces of these points in the files, by kind and location."""
     needles = {owner(EVE, "message").encode(): "owner's digest", b"of-secrets": "name"}
     for point in points:
         needles[struct.pack("<4f", *point.vector[:4])] = "vector"

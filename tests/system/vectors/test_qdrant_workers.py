@@ -1,6 +1,6 @@
 """Vectors workers and gateways as processes on a real Kafka, Redis and Qdrant; skipped where no Qdrant can be started.
 
-qdrant-client's local mode cannot stand in here: it belongs to one process. `test_qdrant.py` tells the story on it.
+qdrant-client's local mode works in only one process, so `test_qdrant.py` covers it separately.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ TIMEOUT = 120.0
 
 @dataclass
 class VectorsWorker:
-    """A process of the role `vectors`, and its own page."""
+    """A `vectors` worker process and its health URL."""
 
     process: subprocess.Popen[bytes]
     page: str
 
     def shares(self) -> dict[str, str] | None:
-        """Return how it stands with each partition of its share; None before it has one."""
+        """Return the state of each assigned partition, or None before the first assignment."""
         with contextlib.suppress(httpx.HTTPError):
             said = httpx.get(f"{self.page}/health/ready", trust_env=False).json()["vectors"]
             return said if isinstance(said, dict) else None
@@ -53,7 +53,7 @@ class VectorsWorker:
 
 @dataclass
 class Deployment:
-    """Two gateways without tokens, two vectors workers, and what they stand on."""
+    """Two gateways without authentication, two vectors workers, and their backing services."""
 
     base: Path
     cluster: Cluster
@@ -81,7 +81,7 @@ class Deployment:
             return subprocess.run(command, env=os.environ.copy(), capture_output=True, text=True, check=False)
 
     def spread(self, *workers: VectorsWorker) -> None:
-        """Wait until these workers have all the partitions between them, and work on each."""
+        """Wait until these workers together are processing all partitions."""
 
         def are_spread(shares) -> bool:
             said = [partition for share in shares for partition in share or ()]
@@ -102,7 +102,7 @@ class Deployment:
         return searched(self.gateways[on], agent, text, threshold)
 
     def found(self, agent: str, text: str) -> set[str]:
-        """Search until it is not refused; return the ids found."""
+        """Retry a search until it succeeds, and return the ids found."""
         answer = until(
             lambda: self.search(agent, text), 0.1, accept=lambda got: got.status_code != 503, timeout=TIMEOUT
         )
@@ -139,7 +139,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 @pytest.fixture
 def pair(deployment: Deployment) -> tuple[VectorsWorker, VectorsWorker]:
-    """Return two workers that live and share the partitions, also after a test that killed one."""
+    """Return two live workers that share the partitions, replacing any that were killed."""
     living = [worker for worker in deployment.workers if worker.process.poll() is None]
     while len(living) < 2:
         living.append(deployment.start_worker())
@@ -156,7 +156,7 @@ def _killed(process: subprocess.Popen[bytes]) -> int:
 def test_guarantee_5_a_write_through_one_gateway_is_immediately_searchable_through_another(
     deployment: Deployment,
 ) -> None:
-    """The index is the workers'; each search waits for its own scope's last change, through the stored checkpoint."""
+    """Each search waits until the stored checkpoint covers its scope's last change."""
     for number in range(20):
         agent = f"at-once-{number % 7}"
         added = deployment.add(agent, f"text number {number}", on=number % 2)
@@ -168,7 +168,7 @@ def test_guarantee_5_a_write_through_one_gateway_is_immediately_searchable_throu
 def test_guarantee_9_a_vectors_worker_killed_under_load_loses_nothing(
     deployment: Deployment, pair: tuple[VectorsWorker, VectorsWorker], record_property: Callable[[str, object], None]
 ) -> None:
-    """`kill -9` of one of two, amid 300 writes: the other takes its partitions, and every memory is found."""
+    """One of two workers is killed during 300 writes, and the other takes over its partitions."""
     victim, survivor = pair
     with ThreadPoolExecutor(8) as threads:
         adding = [threads.submit(deployment.add, f"load-{n % 11}", f"memory {n}", on=n % 2) for n in range(300)]
@@ -179,14 +179,14 @@ def test_guarantee_9_a_vectors_worker_killed_under_load_loses_nothing(
     deployment.spread(survivor)
     took = f"partitions of a killed vectors worker move on after {time.monotonic() - killed:.1f} s"
     record_property("vectors", took)
-    print(took)  # noqa: T201 -- the figure is what one wants to see
+    print(took)  # noqa: T201 -- the timing is useful to see
     for number in range(300):
         assert ids[number] in deployment.found(f"load-{number % 11}", f"memory {number}")
 
 
 @pytest.mark.usefixtures("pair")
 def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Deployment) -> None:
-    """`kill -9` of the server: search is 503 and catches up by itself when it is back; readiness stays."""
+    """The gateways stay ready, and search catches up once Qdrant is back."""
     before = deployment.add("away", "before")
     deployment.qdrant.kill()
     try:
@@ -208,7 +208,7 @@ def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Dep
 
 @pytest.mark.usefixtures("pair")
 def test_searches_fail_until_a_dropped_collection_is_refilled(deployment: Deployment) -> None:
-    """From the log, by itself, in its own time: whatever is answered meanwhile is whole, or 503."""
+    """During the refill, each search returns either complete results or 503."""
     ids = {deployment.add("dropped", f"kept {number}", on=number % 2) for number in range(30)}
     prefix = f"{deployment.cluster.prefix}mnemolog"
     where = Collection(prefix, HashingEmbedder.model, HashingEmbedder.dimension)
@@ -230,7 +230,6 @@ def test_searches_fail_until_a_dropped_collection_is_refilled(deployment: Deploy
 
 
 def test_a_worker_told_to_stop_hands_over(deployment: Deployment, pair: tuple[VectorsWorker, VectorsWorker]) -> None:
-    """SIGTERM ends it with 0, and the other has all partitions."""
     leaving, staying = pair
     leaving.process.send_signal(signal.SIGTERM)
     assert leaving.process.wait(TIMEOUT) == 0
@@ -239,7 +238,6 @@ def test_a_worker_told_to_stop_hands_over(deployment: Deployment, pair: tuple[Ve
 
 
 def test_a_vectors_worker_without_qdrant_exits_and_names_the_variable(tmp_path: Path) -> None:
-    """The command line is wrong, and the error names the variable."""
     environment = {n: v for n, v in os.environ.items() if not n.startswith("MNEMOLOG_")}
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "vectors", "--data", str(tmp_path)]
     environment["MNEMOLOG_KAFKA"] = "127.0.0.1:1"
@@ -250,7 +248,7 @@ def test_a_vectors_worker_without_qdrant_exits_and_names_the_variable(tmp_path: 
 
 @pytest.mark.usefixtures("pair")
 def test_searches_stay_correct_during_a_migration_on_gateways_of_either_model(deployment: Deployment) -> None:
-    """While the new index is filled and until the old one is dropped; the new model then finds by meaning."""
+    """This holds until the old index is dropped."""
     ids = {deployment.add("migrated", f"kept {number}", on=number % 2) for number in range(20)}
     assert deployment.found("migrated", "kept 7")
     model, done, wrong = "all-MiniLM-L6-v2", threading.Event(), list[str]()

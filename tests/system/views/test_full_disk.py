@@ -1,4 +1,4 @@
-"""Kvrocks on a small disk of its own: additions stop while an erasure still fits, and a full disk is called that."""
+"""On a small disk, Kvrocks stops additions while erasures still fit, and a full disk is reported clearly."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""A Redis that writes have nearly filled says so, takes no more, and can be emptied by erasing."""
+"""A nearly full Redis reports its state, rejects additions, and can be emptied by erasing."""
 
 import re
 import secrets
@@ -18,7 +18,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 LIMIT = 50 << 20
 BACKLOG = 350
-"""Events of 40 kB, which are more than the quarter of the limit that is free at first."""
+"""Enough 40 kB events to exceed the free quarter of the limit."""
 
 
 def make_texts(count):
@@ -55,7 +55,7 @@ class Site:
         return float(re.search(r'^mnemolog_store_used_ratio\{resource="memory"\} (\S+)', metrics, re.MULTILINE)[1])
 
     def fill_to(self, ratio):
-        """Add ballast, going by the usage without a passing peak of Redis' buffers."""
+        """Add ballast, ignoring temporary peaks in Redis's buffers."""
         used = min(self.redis.info("memory")["used_memory"] for _ in range(300))
         for _ in range(round(ratio * LIMIT - used) >> 16):
             self.redis.setrange(f"ballast-{secrets.token_hex(4)}", 65_000, "x")
@@ -108,7 +108,7 @@ def test_guarantee_7_a_full_store_refuses_additions_and_can_be_emptied(site):
 
 
 def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
-    """A router could forward all of it before the views have any."""
+    """A router could forward the whole backlog before any of it reaches the views."""
     cluster = site.stack.cluster
     with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
 
@@ -130,7 +130,7 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
 
 
 def test_a_projector_that_stalls_below_the_limit_is_reported(site):
-    """The command topic admits all, and this one command is larger than the whole rest of the store."""
+    """The command topic accepts everything, and this command exceeds the store's remaining space."""
     site.redis.delete(*site.redis.keys("ballast-*"))
     limit = site.redis.info("memory")["used_memory"] + (2 << 20)
     site.redis.config_set("maxmemory", limit)

@@ -40,7 +40,7 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
         assert len(texts) == 80
 
         assert "is live" in stack.run("projections", "rebuild", redis=kvrocks.url)
-        # The deployment goes on with Redis, and Kvrocks misses both of these.
+        # The deployment still uses Redis, so Kvrocks misses both changes.
         say(gateway, "dora", "bilby")
         gateway.http.delete("/people/bob-the-second").raise_for_status()
         assert is_in_files("numbat")

@@ -1,4 +1,4 @@
-"""`mnemolog projections status|rebuild` on either runtime: what it prints, what it leaves, when it refuses."""
+"""The output, effects and errors of `mnemolog projections status|rebuild` on both runtimes."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def told(*arguments: str) -> Any:
 
 @pytest.fixture
 def deployment(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Deployment]:
-    """Return a sequencer and a projector, and the variables that name their servers set."""
+    """Run a sequencer and a projector, and set the variables for their servers."""
     redis = RedisServer()
     found = Deployment(kafka, redis, tmp_path, ("sequencer", "projector"))
     for name, value in found.environment.items():
@@ -60,9 +60,9 @@ def deployment(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 def test_views_in_redis_are_rebuilt_beside_the_live_ones(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A rebuild takes over; one that differs from what a hand has changed takes over only when it is told to.
+    """A rebuild that differs from manually changed views is activated only with `--accept`.
 
-    Whether one process fills the partitions, one after the other, or several do.
+    This holds with one job or several.
     """
     names = {told("clients", "create", "--tenant", f"tenant {n}")["id"] for n in range(8)}
     status = told("projections", "status")
@@ -88,7 +88,7 @@ def test_views_in_redis_are_rebuilt_beside_the_live_ones(
 
 
 async def _change_rows(deployment: Deployment) -> None:
-    """Change every row of the live version by hand, past all our code."""
+    """Change every row of the live version directly in Redis."""
     client = connect(deployment.redis.url)
     keys = [key async for key in client.scan_iter(match=f"{deployment.app}:v*:2:*}}:r:*")]
     assert keys
@@ -98,7 +98,7 @@ async def _change_rows(deployment: Deployment) -> None:
 
 
 def test_views_of_a_folder_are_rebuilt_in_place(tmp_path: Path) -> None:
-    """Without a server; beside one, the rebuild is refused and nothing is touched."""
+    """The rebuild is refused while a server is running."""
     where = ("--data", str(tmp_path / "data"))
     name = told("clients", "create", "--tenant", "t", *where)["id"]
     code, printed = run("projections", "rebuild", *where)

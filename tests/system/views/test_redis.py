@@ -1,6 +1,6 @@
-"""Redis killed, flushed, restored from an old dump, and rebuilt, under projectors and readers that go on.
+"""Redis is killed, flushed, restored from an old dump and rebuilt while projectors and readers run.
 
-A reader may be refused; what he is told is what a projection in memory says at the same facts (guarantees 5 and 6).
+A read may fail, but every answer must match an in-memory projection of the same facts (guarantees 5 and 6).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def server() -> Iterator[RedisServer]:
-    """Give a server of the test's own."""
+    """Yield a private server."""
     own = RedisServer()
     yield own
     own.remove()
@@ -36,7 +36,7 @@ def server() -> Iterator[RedisServer]:
 async def test_guarantee_9_killing_redis_during_batches_loses_and_duplicates_nothing(
     server: RedisServer,
 ) -> None:
-    """`kill -9` at any moment, six times; projectors go on by themselves."""
+    """Redis is killed six times at random moments."""
     here = Deployment(server, seed=11)
     await here.history.more(40)
     done = asyncio.Event()
@@ -58,7 +58,7 @@ async def test_guarantee_9_killing_redis_during_batches_loses_and_duplicates_not
 
 @story
 async def test_guarantee_5_reads_from_a_flushed_redis_fail_until_it_is_refilled(server: RedisServer) -> None:
-    """Not one read is silently empty, and the projectors fill it by themselves, without a new fact."""
+    """No read is silently empty, and the refill starts without a new fact."""
     here = Deployment(server, seed=12)
     await here.history.more(200)
     await here.project()
@@ -93,7 +93,6 @@ async def test_guarantee_5_reads_from_a_flushed_redis_fail_until_it_is_refilled(
 
 @story
 async def test_guarantee_5_reads_from_an_old_dump_fail_until_it_has_caught_up(server: RedisServer) -> None:
-    """Whoever saw more refuses it; the projectors go on from where the dump ends."""
     here = Deployment(server, seed=13)
     await here.history.more(150)
     await here.project()
@@ -126,7 +125,7 @@ def rebuild(here: Deployment, told: Callable[[str, int, int], None] = lambda *_:
 
 @story
 async def test_guarantee_6_a_rebuild_goes_live_during_reads_and_writes(server: RedisServer) -> None:
-    """Facts come in, projectors project, readers read; no read is refused or goes back; nothing old stays."""
+    """No read fails or goes back in time, and the old version is removed."""
     here = Deployment(server, seed=21)
     await here.history.more(200)
     await here.project()
@@ -160,7 +159,7 @@ async def test_guarantee_6_a_rebuild_goes_live_during_reads_and_writes(server: R
 
 @story
 async def test_a_rebuild_that_differs_goes_live_only_if_accepted(server: RedisServer) -> None:
-    """Damaged rows among the samples are found and named; accepted, the rebuild repairs all."""
+    """The comparison names the damaged rows, and accepting the rebuild repairs them."""
     here = Deployment(server, seed=22)
     await here.history.more(150)
     await here.project()
@@ -183,7 +182,7 @@ async def test_a_rebuild_that_differs_goes_live_only_if_accepted(server: RedisSe
 
 @story
 async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisServer) -> None:
-    """Two of four partitions had moved: readers and projectors follow each, and the next rebuild moves the rest."""
+    """Two of four partitions have switched, and the next rebuild switches the rest."""
     here = Deployment(server, seed=23)
     await here.history.more(150)
     await here.project()
@@ -214,7 +213,7 @@ async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisS
 @pytest.mark.parametrize("step", ["fill", "drop version 1"])
 @story
 async def test_guarantee_7_the_leftovers_of_a_killed_rebuild_are_deleted(server: RedisServer, step: str) -> None:
-    """No erasure would reach those rows. A running rebuild keeps its own."""
+    """No erasure would reach those rows. A running rebuild's rows are kept."""
     here = Deployment(server, seed=26)
     await here.history.more(200)
     await here.project()
@@ -240,7 +239,7 @@ async def test_guarantee_7_the_leftovers_of_a_killed_rebuild_are_deleted(server:
 
 @story
 async def test_guarantee_6_one_of_two_concurrent_rebuilds_is_refused(server: RedisServer) -> None:
-    """Both would fill one version, and the later would drop what the earlier has written; afterwards another may."""
+    """Both would fill the same version, and the second would drop the first one's rows."""
     here = Deployment(server, seed=25)
     await here.history.more(200)
     await here.project()
@@ -256,7 +255,7 @@ async def test_guarantee_6_one_of_two_concurrent_rebuilds_is_refused(server: Red
 
 @story
 async def test_after_a_flush_projectors_and_readers_return_to_the_first_version(server: RedisServer) -> None:
-    """The name of the live version is lost too: projectors, old readers and new ones find each other."""
+    """A flush also deletes the name of the live version."""
     here = Deployment(server, seed=24)
     await here.history.more(100)
     await here.project()

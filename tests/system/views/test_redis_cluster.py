@@ -1,4 +1,4 @@
-"""The views in a Redis Cluster of three nodes, told one address: each partition is found, wherever it goes."""
+"""Views in a three-node Redis Cluster are found from one address, even when partitions move."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ N = 4
 
 @pytest.fixture
 def cluster():
-    """A cluster for one move: the next would have to wait until all nodes have heard of this one."""
+    """Each move gets a new cluster, because a second move would wait for the first to propagate."""
     with run_cluster() as url:
         yield url
 
 
 async def project(projectors: Sequence[Projector]) -> None:
-    """Project to the log's end as workers do: after trouble, again. Trouble that lasts a minute is raised."""
+    """Project to the end of the log, retrying after errors for up to a minute."""
     deadline = time.monotonic() + 60
     for projector in projectors:
         working = 1
@@ -77,7 +77,7 @@ async def move(url: str, slot: int) -> None:
 
 @story
 async def test_guarantee_6_views_in_a_cluster_match_the_log(cluster: str) -> None:
-    """Filled, rebuilt beside the live ones, and with a partition that moves to another node while all go on."""
+    """The views are filled and rebuilt, and a partition moves to another node meanwhile."""
     history, corner = await Told(31, N).more(200), Corner(cluster)
     store, reader = corner.store(), corner.store()
     projectors = [Projector(history.log, store, p) for p in range(N)]
@@ -102,7 +102,7 @@ async def test_guarantee_6_views_in_a_cluster_match_the_log(cluster: str) -> Non
 
 @story
 async def test_a_read_of_a_half_moved_partition_is_correct_or_fails_with_the_cause(cluster: str) -> None:
-    """Rows and indexes leave the node one by one. The checkpoint, which vouches for them, stays."""
+    """Rows and indexes leave the node one by one, while the checkpoint stays."""
     history, corner, memory = await Told(31, 1).more(12), Corner(cluster), MemoryStore()
     store = corner.store()
     await project([Projector(history.log, store), Projector(history.log, memory)])
@@ -127,7 +127,7 @@ async def test_a_read_of_a_half_moved_partition_is_correct_or_fails_with_the_cau
 
 @story
 async def test_a_node_that_has_disappeared_is_forgotten() -> None:
-    """Its successor is asked for where the client began; without that, a failover would be for ever."""
+    """The client falls back to the seed address. Otherwise, it would never recover from a failover."""
     client = connect(shared_cluster())
     wire = RedisTransport(client)
     key = next(f"{{{n}}}" for n in range(99) if key_slot(f"{{{n}}}".encode()) > SLOTS * 2 // 3)

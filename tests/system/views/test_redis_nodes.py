@@ -1,4 +1,4 @@
-"""Each node of a Redis Cluster counts: for what is left in the files, and for what a worker can reach."""
+"""File cleanup and reachability checks cover every node of a Redis Cluster."""
 
 import asyncio
 
@@ -51,7 +51,7 @@ def test_guarantee_7_the_files_count_as_clean_only_when_every_master_has_rewritt
                 assert await views.apply(partition, at, [op], Checkpoint(at + 1, Position(0, at + 1))) == "applied"
         assert list_soiled() == nodes
 
-        (failing.folder / "dump.rdb").mkdir()  # So its snapshot fails.
+        (failing.folder / "dump.rdb").mkdir()  # This makes its snapshot fail.
         assert failing.ask("CONFIG", "SET", "stop-writes-on-bgsave-error", "no") == "+OK"
         assert not await files.step()
         assert await files.find_oldest_drop()

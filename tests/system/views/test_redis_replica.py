@@ -1,4 +1,4 @@
-"""A replica of Redis becomes the master while projectors work, and the address leads there, as a load balancer does."""
+"""A Redis replica is promoted while projectors run, and the address is redirected as by a load balancer."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _TIMEOUT = 60.0
 
 @dataclass
 class Pair:
-    """A master and its replica, and an address that leads to one of them."""
+    """A master, its replica, and an address that points to one of them."""
 
     master: RedisServer
     replica: RedisServer
@@ -32,7 +32,7 @@ class Pair:
         return f"unix://{self.address}"
 
     def lead_to(self, server: RedisServer) -> None:
-        """Let new connections reach this server."""
+        """Direct new connections to this server."""
         self.address.unlink(missing_ok=True)
         self.address.symlink_to(server.url.removeprefix("unix://"))
 
@@ -43,7 +43,7 @@ class Pair:
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
-    """Start both; the address leads to the master."""
+    """Start both servers, with the address pointing to the master."""
     port = free_port()
     master = RedisServer(port=port)
     replica = RedisServer("--replicaof", "127.0.0.1", str(port))
@@ -56,7 +56,6 @@ def pair() -> Iterator[Pair]:
 
 @story
 async def test_guarantee_5_reads_from_a_promoted_replica_fail_until_it_has_caught_up(pair: Pair) -> None:
-    """The master dies with changes that the replica never got: they are taken from the log again."""
     here = Deployment(pair, seed=17)
     await here.history.more(40)
     await here.project()
@@ -76,7 +75,7 @@ async def test_guarantee_5_reads_from_a_promoted_replica_fail_until_it_has_caugh
 
 @story
 async def test_a_demoted_master_is_reported_and_abandoned(pair: Pair) -> None:
-    """Connections to it stay open, and it still answers reads; the next attempt goes where the address leads."""
+    """Its connections stay open and still serve reads, so the client must reconnect to the address."""
     here = Deployment(pair, seed=19)
     await here.history.more(20)
     await here.project()

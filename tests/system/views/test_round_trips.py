@@ -44,7 +44,7 @@ def test_a_turn_needs_at_most_twenty_sequential_reads_and_a_follow_up_24(memory,
     memory.add("Ann wants short answers.", user="ann", pinned=True)
     memory.conversation("old", user="ann").begin_turn("The tomatoes grow in my garden.").finish("Water the tomatoes.")
 
-    relay.delay_seconds = 0.03  # So long that concurrent reads overlap, also on a busy machine.
+    relay.delay_seconds = 0.03  # Long enough for concurrent reads to overlap, even on a busy machine.
     counts = []
 
     def count_fewest():

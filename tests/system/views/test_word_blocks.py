@@ -1,4 +1,4 @@
-"""The projector keeps the blocks of words, and gateways only read them. Redis itself tells what each process does."""
+"""The projector maintains the word blocks and gateways only read them, as Redis's MONITOR confirms."""
 
 import re
 import uuid
@@ -64,7 +64,7 @@ def wait_for_blocks(client, version):
 
 @contextmanager
 def record_commands(client):
-    """Provide a list that afterwards has all commands that Redis has run meanwhile, also those of scripts."""
+    """Yield a list that receives every command that Redis runs, including those from scripts."""
     commands = []
     with client.monitor() as monitor:
         # The client's own pattern loses all arguments after one that ends in a backslash, as one packed id in 256 does.
@@ -127,7 +127,7 @@ def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_the
         until(lambda: not search_redis(redis.url, [SECRET.encode()]), 0.5)
         assert wait_for_blocks(client, 2) == 0
 
-        # Without a projector, nobody makes up for a lost block, and searches are right all the same.
+        # Without a projector, a lost block is not rebuilt, but searches are still correct.
         projector.popen.kill()
         projector.popen.wait()
         client.delete(*client.keys("*}:b:*"))

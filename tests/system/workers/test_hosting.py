@@ -93,7 +93,6 @@ def test_a_failure_that_may_quote_a_caller_is_logged_without_its_message(tmp_pat
 
 @pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_the_process_cleanly_after_the_handover(tmp_path: Path, stop_signal: signal.Signals) -> None:
-    """A deliberate stop exits with code 0."""
     process = start_host(tmp_path, "Working")
     wait_until_working(process)
     process.send_signal(stop_signal)

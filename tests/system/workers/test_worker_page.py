@@ -18,7 +18,7 @@ ALL = range(4)
 
 
 def are_split(one: dict[int, str] | None, other: dict[int, str] | None) -> bool:
-    """Tell whether both have a share, and no partition is without a worker or has two."""
+    """Return whether both workers have partitions, and each partition has exactly one worker."""
     return bool(one) and bool(other) and sorted([*(one or ()), *(other or ())]) == list(ALL)
 
 

@@ -19,7 +19,7 @@ TIMEOUT = 150.0
 
 
 def test_a_worker_without_its_topics_ends_with_an_error(redis: RedisServer, kafka: Kafka, tmp_path: Path) -> None:
-    """A role that cannot work ends the process with a code that is not 0, so that a supervisor sees it."""
+    """The nonzero exit code lets a supervisor notice the failure."""
     settings = {
         "MNEMOLOG_KAFKA": kafka.servers,
         "MNEMOLOG_TOPIC_PREFIX": "nobody-made-these.",
