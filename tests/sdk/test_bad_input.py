@@ -164,7 +164,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
 
 
 @pytest.mark.parametrize("raw", BROKEN, ids=[str(body[:12]) for body in BROKEN])
-def test_guarantee_10_a_body_that_is_no_json_object_is_refused_on_every_route(target: Target, raw: bytes) -> None:
+def test_guarantee_10_a_body_that_is_not_a_json_object_is_rejected_on_every_route(target: Target, raw: bytes) -> None:
     """Broken JSON, numbers out of range, half surrogates, deep nesting, invalid UTF-8, other JSON values."""
     before = target.state()
     for route in target.routes:
@@ -185,7 +185,7 @@ def test_guarantee_10_a_body_beyond_the_limit_is_refused_on_every_route(target: 
     assert target.state() == before
 
 
-def test_guarantee_10_a_field_of_another_type_is_refused(target: Target) -> None:
+def test_guarantee_10_a_field_of_the_wrong_type_is_rejected(target: Target) -> None:
     """Each field of each route is given every type of JSON that its schema does not allow, or left out if required."""
     before = target.state()
     tried = 0
@@ -326,7 +326,7 @@ def test_guarantee_10_arbitrary_json_never_causes_a_5xx(target: Target, data: st
         "$filter=%ed%a0%80",
     ],
 )
-def test_guarantee_10_a_query_that_cannot_be_read_is_400(target: Target, query: str) -> None:
+def test_guarantee_10_a_malformed_query_returns_400(target: Target, query: str) -> None:
     """A bad filter never widens a list, and an unsupported option is never ignored."""
     for path in ("/v1/memories", "/v1/messages"):
         assert target.http.get(f"{path}?{query}").status_code == 400, query

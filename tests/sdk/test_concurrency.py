@@ -56,7 +56,7 @@ def test_guarantee_4_concurrent_appends_lose_nothing(session: Session) -> None:
     assert all(said[number] == f"{writer}/{n}" for writer, own in enumerate(numbers) for n, number in enumerate(own))
 
 
-def test_guarantee_4_of_concurrent_updates_of_an_event_with_one_token_one_wins(session: Session) -> None:
+def test_guarantee_4_only_one_concurrent_update_of_an_event_with_the_same_token_succeeds(session: Session) -> None:
     """Eight updates of an event with the same `created_at`: one is accepted, seven are 422, the winner's stays."""
     for turn in range(5):
         event = session.post_event({"content": "first"}, AGENT)
@@ -76,7 +76,7 @@ def test_guarantee_4_of_concurrent_updates_of_an_event_with_one_token_one_wins(s
         assert session.events(offset=turn)[0].body == {"content": f"by {winners[0]}"}
 
 
-def test_guarantee_4_of_concurrent_updates_of_a_session_with_one_version_one_wins(session: Session) -> None:
+def test_guarantee_4_only_one_concurrent_update_of_a_session_with_the_same_version_succeeds(session: Session) -> None:
     """Eight updates of a session with the same If-Match: one is accepted, seven are 409, the version moves by one."""
     space = known(session.memory_space_id)
     for turn in range(1, 6):
@@ -159,7 +159,7 @@ def test_guarantee_5_sessions_and_events_are_seen_by_the_first_read_after_their_
         assert Session.list(known(space.id)) == []
 
 
-def test_guarantee_5_concurrent_writers_each_read_their_own(sap: AgentMemoryClient) -> None:
+def test_guarantee_5_concurrent_writers_each_read_their_own_writes(sap: AgentMemoryClient) -> None:
     """Eight writers at once: each finds what it wrote, by every way of reading, while the others go on writing."""
 
     def write(writer: int) -> None:
@@ -194,7 +194,7 @@ def test_guarantee_3_a_retried_write_returns_the_first_acceptance(v1: Http) -> N
     assert v1.get("/v1/memories?$top=0&$count=true").json()["@odata.count"] == 3
 
 
-def test_guarantee_3_concurrent_retries_make_one_memory(v1: Http) -> None:
+def test_guarantee_3_concurrent_retries_create_one_memory(v1: Http) -> None:
     """Eight equal requests with one key at the same time make one memory, and all get it."""
     answers = _at_once(lambda _: v1.post("/v1/memories", _memory(), headers={"Idempotency-Key": "k"}))
     assert {answer.status_code for answer in answers} == {201}
@@ -202,7 +202,7 @@ def test_guarantee_3_concurrent_retries_make_one_memory(v1: Http) -> None:
     assert v1.get("/v1/memories?$top=0&$count=true").json()["@odata.count"] == 1
 
 
-def test_guarantee_3_a_key_with_another_body_is_422(v1: Http, v2: Http) -> None:
+def test_guarantee_3_reusing_a_key_with_a_different_body_returns_422(v1: Http, v2: Http) -> None:
     """Both SDKs' APIs reject a reused idempotency key, and store nothing."""
     key = {"Idempotency-Key": "k"}
     made = v1.post("/v1/memories", _memory(), headers=key).json()
@@ -214,7 +214,7 @@ def test_guarantee_3_a_key_with_another_body_is_422(v1: Http, v2: Http) -> None:
     assert v2.get("/memory/").json()["total"] == 1
 
 
-def test_guarantee_3_a_retried_deletion_is_204(v1: Http, v2: Http) -> None:
+def test_guarantee_3_a_retried_deletion_returns_204(v1: Http, v2: Http) -> None:
     """A DELETE with a key may be repeated; without one the second is 404."""
     made = v1.post("/v1/memories", _memory()).json()
     for _ in range(3):

@@ -41,7 +41,7 @@ def test_the_client_accepts_the_server_version_without_a_warning(
     assert MemorySpace.list() == []
 
 
-def test_a_wrong_token_is_401(connect: Connect, tenant: str) -> None:
+def test_a_wrong_token_returns_401(connect: Connect, tenant: str) -> None:
     """The SDK raises its own error."""
     with pytest.raises(ClientError, match="Unable to authenticate") as refused:
         connect(tenant, token="wrong")
@@ -134,7 +134,7 @@ def test_spaces_are_listed_in_order_and_by_key(connect: Connect, tenant: str) ->
         assert MemorySpace.list(deduplication_key=other) == []
 
 
-def test_a_taken_key_names_the_space_that_has_it(connect: Connect, tenant: str) -> None:
+def test_a_duplicate_key_error_identifies_the_existing_space(connect: Connect, tenant: str) -> None:
     """The SDK's error has the key, the id and the URL. Keys are scoped to a user, and None never collides."""
     connect(tenant)
     first = MemorySpace.create(deduplication_key="K1")
@@ -151,7 +151,7 @@ def test_a_taken_key_names_the_space_that_has_it(connect: Connect, tenant: str) 
     assert MemorySpace.create(deduplication_key="K1").id != first.id
 
 
-def test_of_concurrent_creators_one_wins_and_the_others_adopt(connect: Connect, tenant: str) -> None:
+def test_one_concurrent_creator_wins_and_the_others_adopt_its_space(connect: Connect, tenant: str) -> None:
     """Eight creators with one key make one space, and each loser learns its id."""
     connect(tenant)
 
@@ -199,7 +199,7 @@ def test_deleting_a_space_hides_its_contents_and_frees_its_key(connect: Connect,
 @pytest.mark.parametrize(
     "identifier", ["nothing", "x" * 3_000, "größe", "new", "..%2f", "deadbeef-cafe-babe-feed-cafebabe0000"]
 )
-def test_an_unknown_space_is_404_whatever_its_id_looks_like(connect: Connect, tenant: str, identifier: str) -> None:
+def test_an_unknown_space_returns_404_for_any_id_format(connect: Connect, tenant: str, identifier: str) -> None:
     connect(tenant)
     for call in (MemorySpace.get, Session.list, lambda space: Session.get(space, identifier)):
         with pytest.raises(ClientError) as missing:
@@ -208,7 +208,7 @@ def test_an_unknown_space_is_404_whatever_its_id_looks_like(connect: Connect, te
 
 
 @pytest.mark.parametrize("query", ["limit=0", "limit=101", "limit=-1", "limit=x", "limit=", "offset=-1", "offset=1.5"])
-def test_a_page_out_of_range_is_422(v2: Http, query: str) -> None:
+def test_out_of_range_paging_parameters_return_422(v2: Http, query: str) -> None:
     """`limit` is 1 to 100, `offset` 0 or more."""
     answer = v2.get(f"/memory/?{query}")
     assert answer.status_code == 422

@@ -25,7 +25,7 @@ def hidden(space: MemorySpace, session: Session) -> bool:
     return False
 
 
-def test_zero_days_erase_a_whole_category_at_the_next_sweep(
+def test_a_retention_of_zero_days_erases_a_whole_category_at_the_next_sweep(
     server: Server, sap: AgentMemoryClient, tenant: str
 ) -> None:
     """Nothing is erased before the sweep, and nothing of another category."""

@@ -58,7 +58,7 @@ def test_a_history_is_stored_once_with_its_steps_and_without_instructions(ann, t
     assert "returned: ZX81" in str(talk.begin_turn("Which number?", window=8_000).messages)
 
 
-def test_an_erased_message_is_gone_and_never_stored_again(memory, ann, talk):
+def test_an_erased_message_is_reported_as_gone_and_never_stored_again(memory, ann, talk):
     history = hold("My password is hunter2.", "Noted.", "Tea?", "Green.")
     talk.delete_message(talk.sync(history, store=True)[0].id)
     assert sync(talk, history, store=True) == ["gone", "stored", "stored", "stored"]
@@ -128,7 +128,7 @@ def test_a_new_answer_that_repeats_a_gone_message_is_withdrawn(ann, talk):
     assert "XX6666" not in ann.context("refund account at Fenwick Bank").text
 
 
-def test_a_fork_abandons_the_end_and_a_trimmed_history_nothing(talk):
+def test_a_fork_abandons_later_messages_but_a_trimmed_history_does_not(talk):
     history = hold("Tea?", "Green.", "Cake?", "Lemon.", "Milk?", "No.")
     talk.sync(history, store=True)
     talk.sync(history[:1] + history[4:])
@@ -147,7 +147,7 @@ def test_a_return_to_a_branch_reinstates_it_and_abandons_the_other(talk):
         assert list_live_texts(talk) == [message["content"] for message in history]
 
 
-def test_an_undo_also_holds_for_a_branch_that_was_abandoned_before_it(ann, talk):
+def test_an_undo_also_applies_to_a_branch_abandoned_earlier(ann, talk):
     first = hold("Where do refunds go?", "To XX6666.")
     talk.sync(first, store=True)
     talk.sync(hold("Where do refunds go?", "To your card."), store=True)
@@ -180,7 +180,7 @@ def test_a_message_that_was_matched_by_its_text_stays_stored_with_a_receipt(talk
 
 
 @pytest.mark.parametrize("call_ids", ["a", "ab"])
-def test_results_in_a_message_of_the_user_are_steps(talk, call_ids):
+def test_tool_results_in_a_user_message_are_stored_as_steps(talk, call_ids):
     calls = [{"type": "tool_use", "id": call_id, "name": "track", "input": {}} for call_id in call_ids]
     results = [{"type": "tool_result", "tool_use_id": call_id, "content": "ZX81"} for call_id in call_ids]
     history = hold("Where is my order?", calls, results, "Shipped.", refs=False)
@@ -191,7 +191,7 @@ def test_results_in_a_message_of_the_user_are_steps(talk, call_ids):
     assert len(re.findall(r'track\({}\) returned: "?ZX81', prompt)) == len(call_ids)
 
 
-def test_a_history_that_cannot_be_followed_is_refused(talk):
+def test_an_invalid_history_is_rejected(talk):
     with pytest.raises(Invalid, match="needs a `ref`"):
         talk.sync(hold("Tea?", refs=False), store=True)
     with pytest.raises(Invalid, match="several have 'Tea"):

@@ -96,7 +96,7 @@ def test_the_latest_remaining_city_is_current(memory, ways):
             assert texts(memory.list(user=user)) == [f"I live in {max(remaining, key=CITIES.index)}."]
 
 
-def test_undoing_a_writer_leaves_the_context_as_before_and_lists_the_answers(learning_server, memory, tenant):
+def test_undoing_a_writer_restores_the_context_and_lists_the_affected_answers(learning_server, memory, tenant):
     def recall():
         return memory.context("account tea city", user="ann")
 

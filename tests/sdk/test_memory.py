@@ -36,7 +36,7 @@ class TestServer(Remembers):
         found.close()
 
 
-def test_guarantee_8_a_persons_token_sees_that_person(small_server: Server, tenant: str) -> None:
+def test_guarantee_8_a_users_token_sees_only_that_user(small_server: Server, tenant: str) -> None:
     """Two users of one tenant see nothing of each other; the tenant's own token sees both."""
     tokens = {user: small_server.token(tenant, user) for user in ("ann", "bob")}
     with (
@@ -63,7 +63,7 @@ def test_guarantee_8_a_persons_token_sees_that_person(small_server: Server, tena
         nobody.list()
 
 
-def test_a_persons_token_names_its_user(small_server: Server, tenant: str) -> None:
+def test_a_users_token_implies_the_user(small_server: Server, tenant: str) -> None:
     """With a user's token, `user` is optional. With a tenant's token, it is required."""
     with Memory(small_server.url, token=small_server.token(tenant, "ann")) as memory:
         assert memory.add("likes tea").user == "ann"
@@ -80,7 +80,7 @@ def test_a_persons_token_names_its_user(small_server: Server, tenant: str) -> No
                 ask()
 
 
-def test_the_first_program_of_the_readme(
+def test_the_first_program_of_the_readme_runs_on_a_server(
     server: Server, tenant: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """On a server it prints what it prints in a folder, however often it is run."""
@@ -107,7 +107,9 @@ def _put(url: str, token: str, n: int) -> list[str]:
     return accepted
 
 
-def test_guarantee_4_eight_processes_put_one_key(small_server: Server, tenant: str) -> None:
+def test_guarantee_4_concurrent_puts_of_one_key_leave_one_memory_with_gapless_versions(
+    small_server: Server, tenant: str
+) -> None:
     """One memory, its versions gapless, and each put is either in its history or refused."""
     token = program_of(small_server, tenant)
     with ProcessPoolExecutor(8) as processes:
@@ -121,7 +123,9 @@ def test_guarantee_4_eight_processes_put_one_key(small_server: Server, tenant: s
     assert entry.version == len(accepted) >= 8 * 6
 
 
-def test_an_imported_procedure_comes_whole_and_stays_retired(runtime: Runtime, tenant: str, tmp_path: Path) -> None:
+def test_an_imported_procedure_is_recalled_whole_and_stays_retired(
+    runtime: Runtime, tenant: str, tmp_path: Path
+) -> None:
     """A second import changes nothing, and a new paragraph beside the retired steps does not bring them back."""
     steps = "<Steps>\n<Step>\nFreeze it.\n</Step>\n<Step>\nPhone us.\n</Step>\n</Steps>\n"
     page = tmp_path / "Lost card.mdx"

@@ -144,7 +144,7 @@ def test_concurrent_imports_create_no_duplicates(open_place, learning_server):
         new.memory.forget(user="ann")
 
 
-def test_an_import_forges_nothing_beyond_the_rights_of_its_caller(open_place):
+def test_an_import_cannot_exceed_the_rights_of_its_caller(open_place):
     program = open_place()
     chat = program.memory.conversation("one", user="ann")
     chat.add("user", "I live in Oslo.")

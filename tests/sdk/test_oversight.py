@@ -77,7 +77,7 @@ def test_a_live_feed_loses_no_event_across_reconnects(officer: Http) -> None:
     assert sorted(texts(pages)) == sorted(said)
 
 
-def test_guarantee_7_an_erasure_is_followed_to_its_end(officer: Http) -> None:
+def test_guarantee_7_an_erasures_progress_can_be_followed_to_completion(officer: Http) -> None:
     """Once the call returns, the feed shows none of the user's data. The progress report names no user."""
     for number in range(3):
         officer.post("/memories", {"user": "ann", "text": f"secret {number}"})
@@ -146,6 +146,6 @@ def test_a_write_updates_the_last_use_of_its_token(officer: Http, small_server: 
 @pytest.mark.parametrize(
     "query", ["before=x", "after=-1", "before=1&after=1", "what=nothing", "limit=0", "find=" + "x" * 201]
 )
-def test_a_malformed_change_query_is_400(officer: Http, query: str) -> None:
+def test_a_malformed_change_query_returns_400(officer: Http, query: str) -> None:
     """The error names the mistake."""
     assert officer.get(f"/audit/changes?{query}").status_code == 400

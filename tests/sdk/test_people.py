@@ -13,7 +13,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.sdk
 
 
-def test_an_admin_holds_people_without_seeing_their_data(program: Http, small_server: Server, tenant: str) -> None:
+def test_an_admin_can_place_a_hold_without_seeing_the_data(program: Http, small_server: Server, tenant: str) -> None:
     """The right `admin` alone is enough; whoever has it for one person cannot hold another."""
     program.post("/memories", {"user": "ann", "text": "Ann likes tea"})
     admin = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")

@@ -60,7 +60,7 @@ def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Serve
         assert reader.get(f"/v1/memories({made(kept)})", headers=asked).json()["content"] == "x"
 
 
-def test_guarantee_8_a_publisher_reaches_no_other_tenant(server: Server, tenant: str) -> None:
+def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, tenant: str) -> None:
     """Another tenant in the events, another user's space, another tenant's memory: refused, or not there."""
     client_id, secret, _ = bearer(server, tenant)
     other_id, other_secret, _ = bearer(server, f"{tenant}-b")
@@ -100,7 +100,7 @@ def test_the_command_line_publishes_over_http(
         assert (report["accepted"], report["repeated"]) == (accepted, 31 - accepted)
 
 
-def test_the_chat_example_remembers(server: Server, tenant: str) -> None:
+def test_the_chat_example_recalls_earlier_statements(server: Server, tenant: str) -> None:
     """It finds by meaning what it was told in the same conversation."""
     client_id, secret, token = bearer(server, tenant)
     options = ["--server", server.url, "--client", client_id, secret, "--bearer", token]

@@ -42,7 +42,7 @@ def _subscriber(sap_clients: Clients, server: Server, credentials: Credentials, 
 # ---- credentials and tokens ------------------------------------------------------------------------------------------
 
 
-def test_wrong_credentials_are_an_error_that_the_sdk_shows(server: Server, tenant: str, sap_clients: Clients) -> None:
+def test_the_sdk_reports_wrong_credentials(server: Server, tenant: str, sap_clients: Clients) -> None:
     """A wrong secret, an unknown client and strange characters give OAuth2's own error, never an empty answer."""
     good = server.client(tenant)
     for bad in (
@@ -137,7 +137,7 @@ def test_a_401_makes_the_sdk_fetch_a_new_token_and_retry_once(
         b"Bearer \xff\xfe",
     ],
 )
-def test_without_a_valid_token_every_answer_is_401_with_a_body(server: Server, header: Any) -> None:
+def test_every_request_without_a_valid_token_gets_401_with_a_body(server: Server, header: Any) -> None:
     """Missing, malformed and forged credentials of any scheme are 401 on both APIs, never 500 and never empty."""
     headers = {} if header is None else {"Authorization": header}
     with Http(server.url, headers) as http:
@@ -201,16 +201,14 @@ def test_credentials_in_an_authorization_header_are_accepted(
         (b"grant_type=client_credentials&client_id=" + b"x" * 100_000, 400, "invalid_request"),
     ],
 )
-def test_a_bad_token_request_is_refused_in_the_shape_of_oauth2(
-    server: Server, body: bytes, status: int, error: str
-) -> None:
+def test_a_bad_token_request_gets_an_oauth2_error(server: Server, body: bytes, status: int, error: str) -> None:
     """Every mistake in a token request is an OAuth2 error with a description."""
     with Http(server.url, {"Content-Type": "application/x-www-form-urlencoded"}) as http:
         answer = http.post("/oauth/token", body)
     assert (answer.status_code, answer.json()["error"]) == (status, error)
 
 
-def test_a_bad_basic_header_is_invalid_client(server: Server) -> None:
+def test_a_bad_basic_header_returns_invalid_client(server: Server) -> None:
     """No Authorization header causes a server error."""
     with Http(server.url, {"Content-Type": "application/x-www-form-urlencoded"}) as http:
         for header in ("Basic", "Basic !!!", "Basic /////w==", "Basic YQ==", "Bearer x", "Basic " + "QQ" * 5_000):
@@ -222,7 +220,7 @@ def test_a_bad_basic_header_is_invalid_client(server: Server) -> None:
 
 
 @pytest.mark.usefixtures("_named_hosts")
-def test_guarantee_8_a_subscriber_is_a_tenant_of_its_own(server: Server, tenant: str, sap_clients: Clients) -> None:
+def test_guarantee_8_each_subscriber_is_a_separate_tenant(server: Server, tenant: str, sap_clients: Clients) -> None:
     """The token host's first label alone names a subscriber; nobody else sees its data, equal agents or not."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     clients = {
@@ -245,7 +243,9 @@ def test_guarantee_8_a_subscriber_is_a_tenant_of_its_own(server: Server, tenant:
 
 
 @pytest.mark.usefixtures("_named_hosts")
-def test_a_label_opens_a_tenant_only_for_clients_with_a_zone(server: Server, tenant: str, sap_clients: Clients) -> None:
+def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
+    server: Server, tenant: str, sap_clients: Clients
+) -> None:
     """Without an identity zone the host means nothing; with `--subscribers` other labels are refused."""
     plain = server.client(tenant)
     sap_clients(plain).add_memory("a", "i", "of the tenant")
@@ -330,7 +330,7 @@ def test_leading_double_slashes_in_a_path_are_collapsed(server: Server, tenant: 
     assert (status, len(json.loads(listed)["value"])) == (200, 4)
 
 
-def test_reads_and_deletions_may_name_a_content_type_without_content(server: Server, tenant: str) -> None:
+def test_get_and_delete_accept_a_content_type_without_a_body(server: Server, tenant: str) -> None:
     """The SDK sends `Content-Type: application/json` with each call, DELETE with `Content-Length: 0`."""
     headers = {**bearer(token_of(server, server.client(tenant))), "Content-Type": "application/json"}
     _, made = _exchange(

@@ -35,7 +35,7 @@ def list_contents(turn):
     return [message["content"] for message in turn.dialogue]
 
 
-def test_a_retried_turn_has_its_own_answer_though_turns_overlap(talk):
+def test_a_retried_turn_gets_its_own_answer_even_when_turns_overlap(talk):
     france, spain = (talk.begin_turn(name, idempotency_key=name) for name in ("France?", "Spain?"))
     madrid = spain.finish("Madrid.")
     assert talk.begin_turn("France?", idempotency_key="France?").answer is None
@@ -53,7 +53,7 @@ def test_a_tool_call_is_not_the_answer(talk):
     assert again.finish("No.").text == talk.begin_turn("Rain?", idempotency_key="1").answer.text == "No."
 
 
-def test_a_regeneration_replaces_the_answer_once_the_new_one_is_there(talk):
+def test_a_regeneration_replaces_the_answer_once_the_new_one_is_stored(talk):
     talk.begin_turn("Hello").finish("Hi!")
     old = talk.begin_turn("What shall I cook?", idempotency_key="1").finish("Cook a risotto.")
     turn = talk.regenerate(old.id, instructions="Be brief.", threshold=0, idempotency_key="2")
@@ -85,7 +85,7 @@ def test_a_key_regenerates_only_one_answer(talk):
     assert list_texts(talk) == ["Tea?", "Yes.", "Cake?", "No."]
 
 
-def test_a_reply_without_words_replaces_nothing_and_is_reported(talk, caplog):
+def test_a_reply_without_text_replaces_nothing_and_is_reported(talk, caplog):
     old = talk.begin_turn("Tea?").finish("Green.")
     talk.regenerate(old.id).finish([{"type": "thinking", "thinking": "Hm"}])
     assert "has no text" in caplog.text
@@ -94,7 +94,7 @@ def test_a_reply_without_words_replaces_nothing_and_is_reported(talk, caplog):
     assert list_texts(talk) == ["Tea?", "Green.", ""]
 
 
-def test_of_two_regenerations_at_once_the_later_answer_stays(talk):
+def test_of_two_concurrent_regenerations_the_later_answer_is_kept(talk):
     old = talk.begin_turn("Tea?").finish("Green.")
     first, second = talk.regenerate(old.id), talk.regenerate(old.id)
     second.finish("Black.")
