@@ -1,1 +1,1 @@
-"""A package, or pytest would keep the servers of this suite's fixtures running until the whole run ends."""
+"""Being a package makes pytest stop this suite's servers when the suite ends, not after the whole run."""

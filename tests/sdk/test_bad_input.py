@@ -1,7 +1,7 @@
-"""Guarantee 10: bad input of every kind gets a clear 4xx in the shape of its API, and nothing is stored.
+"""Guarantee 10: all bad input gets a clear 4xx in its API's error format, and nothing is stored.
 
-`Http` checks each answer's shape (`wire.check`): bare `application/json`, an object, never empty, no redirect, on
-`/api/v2` no status that its SDK repeats. What is wrong for a field is derived from the server's own document.
+`Http` checks every response with `wire.check`: it must be a non-empty JSON object, not a redirect, and on `/api/v2` not
+a status that the SDK retries. Invalid values are derived from the server's OpenAPI document.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ BROKEN: tuple[bytes, ...] = (
 
 
 class Route(NamedTuple):
-    """A documented operation that takes a JSON body; `path` leads to something that exists."""
+    """A documented operation with a JSON body. `path` points to an existing resource."""
 
     method: str
     path: str
@@ -65,7 +65,7 @@ class Route(NamedTuple):
 
 
 class Target(NamedTuple):
-    """A tenant with one of everything, and what can be sent to it."""
+    """A tenant with one record of each kind, and the routes to test."""
 
     http: Http
     routes: tuple[Route, ...]
@@ -73,11 +73,11 @@ class Target(NamedTuple):
     schemas: dict[str, Any]
 
     def state(self) -> list[Any]:
-        """Read everything there is."""
+        """Read all of the tenant's data."""
         return [self.http.get(path).json() for path in self.reads]
 
     def resolved(self, schema: dict[str, Any]) -> dict[str, Any]:
-        """Return a schema itself where there is a reference."""
+        """Resolve a schema reference."""
         return self.schemas[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
 
 
@@ -94,13 +94,12 @@ class _Both(Http):
 
 
 ELSEWHERE = {"/keys/{key}/grant", "/mcp", "/openai/v1/chat/completions"}
-"""Answered only to who has signed the request, by a server with an authority; a protocol of its own, whose refusals are
-answers; and a route that needs a model. Tests of their own break all three."""
+"""These routes have their own tests, because they need a signed request, the MCP protocol or a model."""
 
 
 @pytest.fixture(scope="module")
 def target(server: Server) -> Iterator[Target]:
-    """Return a tenant to send bad input to; nothing that is refused may change it, so all tests can share it."""
+    """Return a shared tenant for bad input. Rejected requests must not change it."""
     with _Both(server.url, token_of(server, server.client("victim", *ALL)), server.token("victim")) as http:
         space = http.post("/api/v2/memory/new/", {"description": "x"}).json()["memorySpaceId"]
         sessions = f"/api/v2/memory/{space}/sessions/"
@@ -144,7 +143,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
         document = http.get("/openapi.json").json()["paths"]
         ids = {"sequence": "0", "name": "order-17", "user": "ada"}
         greeting = {"user": "ann", "messages": [{"role": "user", "text": "Hello"}]}
-        assert http.post("/conversations/order-17/messages", greeting).is_success  # or there is none to rename
+        assert http.post("/conversations/order-17/messages", greeting).is_success  # create a conversation to rename
         for path in sorted((path for path in document if path not in ELSEWHERE), key=len):
             for method in ("post", "patch"):
                 content = document[path].get(method, {}).get("requestBody", {}).get("content", {})
@@ -165,7 +164,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
 
 @pytest.mark.parametrize("raw", BROKEN, ids=[str(body[:12]) for body in BROKEN])
 def test_guarantee_10_a_body_that_is_not_a_json_object_is_rejected_on_every_route(target: Target, raw: bytes) -> None:
-    """Broken JSON, numbers out of range, half surrogates, deep nesting, invalid UTF-8, other JSON values."""
+    """Covers broken JSON, huge numbers, lone surrogates, deep nesting, invalid UTF-8 and non-objects."""
     before = target.state()
     for route in target.routes:
         for content_type in ("application/json", "text/plain"):
@@ -224,7 +223,7 @@ def _allowed(target: Target, schema: dict[str, Any]) -> set[str]:
 
 
 def test_guarantee_10_a_field_beyond_its_limit_is_refused(target: Target) -> None:
-    """Every documented limit holds: lengths, sizes of lists, least and greatest numbers, choices."""
+    """Covers documented lengths, list sizes, numeric ranges and choices."""
     before = target.state()
     tried = 0
     for route in target.routes:
@@ -388,7 +387,7 @@ def test_guarantee_10_a_malformed_position_is_rejected(target: Target, position:
 
 
 def test_a_body_is_read_whatever_its_content_type_says(target: Target) -> None:
-    """JSON is JSON under any content type or none; an empty body with any content type is `{}`."""
+    """An empty body is read as `{}`."""
     body = json.dumps({"agentID": "content types", "invokerID": "i", "content": "x"}).encode()
     kinds = (
         "application/json",

@@ -17,7 +17,7 @@ from tests.support.effort import scale_examples
 from tests.support.sdk.servers import Server
 from tests.support.sdk.wire import Clients, Http, known
 
-pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of requests, one after the other
+pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of sequential requests
 WRITERS = 8
 APPENDS = 25
 ROUNDS = scale_examples(50)
@@ -40,7 +40,7 @@ def _at_once(work: Callable[[int], Any]) -> list[Any]:
 
 
 def test_guarantee_4_concurrent_appends_lose_nothing(session: Session) -> None:
-    """8 writers with 25 appends each keep 200 of 200, numbered 0 to 199, each writer's own in order (guarantee 1)."""
+    """All 200 events from 8 writers are numbered without gaps, in each writer's order (guarantee 1)."""
 
     def append(writer: int) -> list[int]:
         made = [session.post_event({"content": f"{writer}/{n}"}, AGENT) for n in range(APPENDS)]
@@ -57,7 +57,7 @@ def test_guarantee_4_concurrent_appends_lose_nothing(session: Session) -> None:
 
 
 def test_guarantee_4_only_one_concurrent_update_of_an_event_with_the_same_token_succeeds(session: Session) -> None:
-    """Eight updates of an event with the same `created_at`: one is accepted, seven are 422, the winner's stays."""
+    """The other seven updates get 422."""
     for turn in range(5):
         event = session.post_event({"content": "first"}, AGENT)
 
@@ -77,7 +77,7 @@ def test_guarantee_4_only_one_concurrent_update_of_an_event_with_the_same_token_
 
 
 def test_guarantee_4_only_one_concurrent_update_of_a_session_with_the_same_version_succeeds(session: Session) -> None:
-    """Eight updates of a session with the same If-Match: one is accepted, seven are 409, the version moves by one."""
+    """The other seven updates get 409."""
     space = known(session.memory_space_id)
     for turn in range(1, 6):
 
@@ -97,7 +97,6 @@ def test_guarantee_4_only_one_concurrent_update_of_a_session_with_the_same_versi
 
 
 def test_guarantee_1_messages_of_concurrent_writers_are_all_kept_in_one_order(sap: AgentMemoryClient) -> None:
-    """Every message of eight writers into one group is kept, each writer's in its order; pages agree with the list."""
 
     def write(writer: int) -> list[str]:
         return [sap.add_message("a", "i", "g", MessageRole.USER, f"{writer}/{n}").id for n in range(10)]
@@ -116,7 +115,7 @@ def test_guarantee_1_messages_of_concurrent_writers_are_all_kept_in_one_order(sa
 def test_guarantee_5_a_memory_is_seen_by_the_first_read_after_its_write(
     server: Server, tenant: str, sap: AgentMemoryClient, sap_clients: Clients
 ) -> None:
-    """Each time: get, list, count and search of another client see each memory at once, its update and its deletion."""
+    """Another client checks get, list, count and search after each write, update and deletion."""
     reader = sap_clients(server.client(tenant))
     for number in range(ROUNDS):
         made = sap.add_memory("a", "i", f"The user owns bicycle number {number}")
@@ -136,7 +135,6 @@ def test_guarantee_5_a_memory_is_seen_by_the_first_read_after_its_write(
 
 
 def test_guarantee_5_a_message_is_seen_by_the_first_read_after_its_write(sap: AgentMemoryClient) -> None:
-    """Each time: a list sees each message at once, and each deletion."""
     for number in range(ROUNDS):
         made = sap.add_message("a", "i", "g", MessageRole.USER, str(number))
         assert sap.list_messages("a", "i", "g") == [made] == sap.list_messages(role="USER")
@@ -145,7 +143,6 @@ def test_guarantee_5_a_message_is_seen_by_the_first_read_after_its_write(sap: Ag
 
 
 def test_guarantee_5_sessions_and_events_are_seen_by_the_first_read_after_their_write(space: MemorySpace) -> None:
-    """Each time: gets, lists and totals see each session, event, change and deletion at once."""
     for number in range(ROUNDS):
         session = Session.create(known(space.id), ["ann"], description=f"session {number}")
         assert [found.id for found in Session.list(known(space.id))] == [session.id]
@@ -160,7 +157,6 @@ def test_guarantee_5_sessions_and_events_are_seen_by_the_first_read_after_their_
 
 
 def test_guarantee_5_concurrent_writers_each_read_their_own_writes(sap: AgentMemoryClient) -> None:
-    """Eight writers at once: each finds what it wrote, by every way of reading, while the others go on writing."""
 
     def write(writer: int) -> None:
         for number in range(8):
@@ -182,7 +178,6 @@ def _memory(content: str = "once") -> dict[str, str]:
 
 
 def test_guarantee_3_a_retried_write_returns_the_first_acceptance(v1: Http) -> None:
-    """With one Idempotency-Key a POST makes one memory, however often it comes; another key makes another."""
     key = {"Idempotency-Key": "k1"}
     first = v1.post("/v1/memories", _memory(), headers=key)
     for _ in range(3):
@@ -195,7 +190,6 @@ def test_guarantee_3_a_retried_write_returns_the_first_acceptance(v1: Http) -> N
 
 
 def test_guarantee_3_concurrent_retries_create_one_memory(v1: Http) -> None:
-    """Eight equal requests with one key at the same time make one memory, and all get it."""
     answers = _at_once(lambda _: v1.post("/v1/memories", _memory(), headers={"Idempotency-Key": "k"}))
     assert {answer.status_code for answer in answers} == {201}
     assert len({answer.json()["id"] for answer in answers}) == 1
@@ -215,7 +209,7 @@ def test_guarantee_3_reusing_a_key_with_a_different_body_returns_422(v1: Http, v
 
 
 def test_guarantee_3_a_retried_deletion_returns_204(v1: Http, v2: Http) -> None:
-    """A DELETE with a key may be repeated; without one the second is 404."""
+    """Without a key, the second DELETE returns 404."""
     made = v1.post("/v1/memories", _memory()).json()
     for _ in range(3):
         assert v1.delete(f"/v1/memories({made['id']})", headers={"Idempotency-Key": "d"}).status_code == 204
@@ -226,7 +220,6 @@ def test_guarantee_3_a_retried_deletion_returns_204(v1: Http, v2: Http) -> None:
 
 
 def test_guarantee_3_retried_appends_and_updates_change_nothing_more(v2: Http) -> None:
-    """Repeats of events, batches and session updates keep their numbers, tokens and versions."""
     sessions = f"/memory/{v2.post('/memory/new/').json()['memorySpaceId']}/sessions/"
     session = f"{sessions}{v2.post(sessions, {'participants': ['ann']}).json()['id']}/"
     event = {"body": {"content": "x"}, "emitter": AGENT}
@@ -247,7 +240,6 @@ def test_guarantee_3_retried_appends_and_updates_change_nothing_more(v2: Http) -
 
 @pytest.mark.parametrize("key", ["x" * 5_000, "größe".encode(), b"\xff\xfe", ""])
 def test_guarantee_3_any_idempotency_key_works_unless_it_is_blank(v1: Http, key: Any) -> None:
-    """Long keys and keys of any bytes work; a blank one is refused."""
     answers = [v1.post("/v1/memories", _memory(), headers={"Idempotency-Key": key}) for _ in range(2)]
     if isinstance(key, str) and not key.strip():
         assert [answer.status_code for answer in answers] == [400, 400]

@@ -1,4 +1,4 @@
-"""DataRobot's `MemorySpace`, method by method, and what all routes of its API have in common."""
+"""Tests for each method of DataRobot's `MemorySpace`, and behaviour common to all its routes."""
 
 from __future__ import annotations
 
@@ -60,7 +60,6 @@ def test_a_revoked_token_is_rejected_immediately(connect: Connect, server: Serve
 
 
 def test_a_space_created_without_arguments_has_no_fields_set(connect: Connect, tenant: str) -> None:
-    """`create()` sends an empty body, which makes a space of the caller with nothing set."""
     connect(tenant, "ann")
     made = MemorySpace.create()
     assert (made.user_id, made.tenant_id) == ("ann", tenant)
@@ -72,7 +71,7 @@ def test_a_space_created_without_arguments_has_no_fields_set(connect: Connect, t
 
 
 def test_every_field_of_a_space_is_kept_changed_and_cleared(connect: Connect, tenant: str) -> None:
-    """Each field is kept at its limit and verbatim; an update changes what it names, None clears, "" is a text."""
+    """None clears a field, but an empty string is a value."""
     connect(tenant)
     given = {
         "description": "ü" * 1_000,
@@ -109,7 +108,7 @@ def test_every_field_of_a_space_is_kept_changed_and_cleared(connect: Connect, te
     ],
 )
 def test_a_field_beyond_its_limit_is_refused(connect: Connect, tenant: str, bad: dict[str, str]) -> None:
-    """A create is 422 and makes nothing; an update is 422 and changes nothing, its valid fields included."""
+    """A rejected update does not change its valid fields either."""
     connect(tenant)
     with pytest.raises(ClientError) as refused:
         MemorySpace.create(**bad)
@@ -124,7 +123,6 @@ def test_a_field_beyond_its_limit_is_refused(connect: Connect, tenant: str, bad:
 
 
 def test_spaces_are_listed_in_order_and_by_key(connect: Connect, tenant: str) -> None:
-    """Pages follow the time of creation and hold each space once; the key is matched exactly."""
     connect(tenant)
     kept = [MemorySpace.create(deduplication_key=f"key {n}%_'").id for n in range(7)]
     assert [s.id for s in MemorySpace.list()] == kept
@@ -152,7 +150,6 @@ def test_a_duplicate_key_error_identifies_the_existing_space(connect: Connect, t
 
 
 def test_one_concurrent_creator_wins_and_the_others_adopt_its_space(connect: Connect, tenant: str) -> None:
-    """Eight creators with one key make one space, and each loser learns its id."""
     connect(tenant)
 
     def create(number: int) -> tuple[str, str | None]:
@@ -169,7 +166,6 @@ def test_one_concurrent_creator_wins_and_the_others_adopt_its_space(connect: Con
 
 
 def test_deleting_a_space_hides_its_contents_and_frees_its_key(connect: Connect, tenant: str) -> None:
-    """Reads, lists and writes of a deleted space, its sessions and events are 404; its key may be used again."""
     connect(tenant)
     made = MemorySpace.create(deduplication_key="free me")
     session = Session.create(known(made.id), ["ann"])
@@ -228,7 +224,6 @@ def test_a_list_reports_offset_limit_and_total(v2: Http) -> None:
 def test_the_client_is_configured_by_two_environment_variables(
     connect: Connect, tenant: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The two variables are all that a script needs."""
     client = connect(tenant)
     monkeypatch.setenv("DATAROBOT_ENDPOINT", client.endpoint)
     monkeypatch.setenv("DATAROBOT_API_TOKEN", client.token)

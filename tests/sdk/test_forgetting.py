@@ -17,7 +17,7 @@ _TIMEOUT = 300.0
 
 
 def hidden(space: MemorySpace, session: Session) -> bool:
-    """Tell whether a session cannot be read any more."""
+    """Return whether a session is no longer readable."""
     try:
         Session.get(known(space.id), known(session.id))
     except ClientError as error:

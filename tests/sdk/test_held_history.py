@@ -1,4 +1,4 @@
-"""`sync` keeps a conversation in step with the history that a program holds, on each runtime."""
+"""`sync` keeps a conversation consistent with a program's own history, on each runtime."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -64,7 +64,7 @@ def test_an_erased_message_is_reported_as_gone_and_never_stored_again(memory, an
     assert sync(talk, history, store=True) == ["gone", "stored", "stored", "stored"]
     talk.delete()
     assert ann.conversations() == []
-    # A copy has other idempotency keys, as the same person has after a day.
+    # A copy has different idempotency keys, as the original user would after a day.
     memory.import_person(ann.export(), user="bea")
     copy = memory.conversation("chat", user="bea")
     assert sync(copy, history + hold("Cake?"), store=True) == [*["gone"] * 4, "stored"]

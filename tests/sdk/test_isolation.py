@@ -1,6 +1,6 @@
 """Guarantee 8: what one tenant owns, no other can read, change, count, search or detect, through any route.
 
-The routes come from the server's own document, so a route that is added is tried as well, or fails this suite.
+The routes come from the OpenAPI document, so a new route is either tested or fails this suite.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DELETE = "memory.delete-memory.v1"
 AUDITOR = ("--role", "auditor", "--role", "admin")
 PUBLIC_PATHS = {"/", "/oauth/token", "/health/live", "/health/ready", "/openapi.json", "/docs", "/metrics"}
 PUBLIC_PATHS |= {"/.well-known/oauth-protected-resource/mcp"}
-"""Paths that hold nobody's data."""
+"""Paths that expose no tenant data."""
 
 
 class Party(NamedTuple):
@@ -77,7 +77,7 @@ def _path(route: str, ids: dict[str, str]) -> str:
 
 
 def _read_state(party: Party, ids: dict[str, str]) -> list[Any]:
-    """Read everything that a party has."""
+    """Read all of a party's data."""
     space = f"/api/v2/memory/{ids['space']}/"
     session = f"{space}sessions/{ids['session']}/"
     found = [party.v2.get(path).json() for path in (space, f"{space}sessions/", session, f"{session}events/")]
@@ -87,7 +87,7 @@ def _read_state(party: Party, ids: dict[str, str]) -> list[Any]:
 
 
 STRANGERS: dict[str, Callable[[Server, str], tuple[tuple[str, str], tuple[str, str]]]] = {}
-"""By name: a function that returns the tokens (of /v1, of /api/v2) of an owner and of the stranger."""
+"""Functions that return the /v1 and /api/v2 tokens of an owner and a stranger, by name."""
 
 
 def _stranger(make: Callable[[Server, str], tuple[tuple[str, str], tuple[str, str]]]) -> None:
@@ -157,7 +157,7 @@ def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party,
     for method, route, body in _operations(owner):
         if "{" not in route or "{name}" in route:  # Any caller can use any name: see `_check_memories`.
             continue
-        if route == "/people/{user}/import":  # It adds a person of any name: see `test_foreign_credentials`.
+        if route == "/people/{user}/import":  # It accepts any user name: see `test_foreign_credentials`.
             continue
         query = "?conversation=g&agent=a&user=i" if (method, route) == ("DELETE", "/messages/{id}") else ""
         if (method, route) == ("DELETE", "/events/{sequence}"):
@@ -230,7 +230,7 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
 
 
 def _check_recall(owner: Party, stranger: Party) -> set[tuple[str, str]]:
-    """Recall and undo: a request that shows the owner their message shows a stranger nothing, and undoes nothing."""
+    """Check that a stranger can neither recall nor undo the owner's message."""
     scope = {"agent": "a", "user": "i"}
     question, chat = scope | {"query": "treasure"}, scope | {"conversation": "g"}
     reads = {"/messages/search": question, "/context": question, "/undo/preview": chat}
@@ -342,7 +342,6 @@ def _check_publishing(stranger: Party, ids: dict[str, str]) -> set[tuple[str, st
 
 
 def test_guarantee_8_idempotency_keys_are_scoped_to_their_caller(parties: tuple[Party, Party]) -> None:
-    """A key that another tenant or user has used, with whatever body, is new to a stranger."""
     owner, stranger = parties
     for path, body in (("/v1/memories", MEMORY), ("/v1/messages", MESSAGE), ("/api/v2/memory/new/", {})):
         first = owner.send("POST", path, body, headers={"Idempotency-Key": path})
@@ -353,7 +352,6 @@ def test_guarantee_8_idempotency_keys_are_scoped_to_their_caller(parties: tuple[
 
 
 def test_guarantee_8_a_session_is_not_found_through_a_foreign_space(parties: tuple[Party, Party]) -> None:
-    """A stranger's own session is not found through the owner's space, nor the owner's through the stranger's."""
     owner, stranger = parties
     ids = _create_data(owner)
     theirs = _create_data(stranger)

@@ -36,7 +36,7 @@ def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, lang
     talk = memory.conversation("chat", user="ann")
     secret, small_talk, tea = (talk.add("user", text) for text in ("I have gout.", "Nice day", "I like tea."))
 
-    # A message that is erased while the model reads it teaches nothing.
+    # Nothing is learned from a message that is erased while the model reads it.
     language_model.once(lambda: talk.delete_message(secret.id))
     (learned,) = talk.learn().added
     assert texts(memory.list()) == ["I like tea."]

@@ -1,7 +1,7 @@
-"""The protocol's own conformance suite against `/mcp`, for both eras of the protocol.
+"""Run the official MCP conformance suite against `/mcp`, for the old and new protocol revisions.
 
-It is written for a server with every feature. `LACKING` names the scenarios that need what a memory does not have, and
-why it has no use for it. The suite fails for any other, and for one of these that passes.
+The suite assumes a server with every feature. `LACKING` lists the scenarios that need unsupported features, with
+reasons. The test fails if any other scenario fails, or if a listed one passes.
 
 It needs Node 22 or newer: `npm install --global @modelcontextprotocol/conformance@0.2.0-alpha.12`.
 """
@@ -67,7 +67,6 @@ LACKING = {
 def test_the_conformance_suite_has_only_the_expected_failures(
     open_server: Server, tmp_path: Path, revision: str
 ) -> None:
-    """Every other scenario passes."""
     suite = shutil.which("conformance")
     if suite is None:
         pytest.skip("no conformance suite: npm install --global @modelcontextprotocol/conformance@0.2.0-alpha.12")

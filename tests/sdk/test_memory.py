@@ -1,4 +1,4 @@
-"""`Memory` on servers of every runtime: the same stories as on a folder, and who may see what."""
+"""Run the folder tests of `Memory` against each runtime's server, and check access rights."""
 
 from __future__ import annotations
 
@@ -26,8 +26,6 @@ def program_of(server: Server, tenant: str) -> str:
 
 
 class TestServer(Remembers):
-    """All stories."""
-
     @pytest.fixture(params=["sync", "async"])
     def memory(self, request: pytest.FixtureRequest, small_server: Server, tenant: str) -> Iterator[Any]:
         """Return a memory of a fresh tenant."""
@@ -37,7 +35,7 @@ class TestServer(Remembers):
 
 
 def test_guarantee_8_a_users_token_sees_only_that_user(small_server: Server, tenant: str) -> None:
-    """Two users of one tenant see nothing of each other; the tenant's own token sees both."""
+    """The tenant's own token sees both users."""
     tokens = {user: small_server.token(tenant, user) for user in ("ann", "bob")}
     with (
         Memory(small_server.url, token=tokens["ann"]) as ann,
@@ -83,17 +81,16 @@ def test_a_users_token_implies_the_user(small_server: Server, tenant: str) -> No
 def test_the_first_program_of_the_readme_runs_on_a_server(
     server: Server, tenant: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """On a server it prints what it prints in a folder, however often it is run."""
     monkeypatch.setenv("MNEMOLOG_URL", server.url)
     monkeypatch.setenv("MNEMOLOG_TOKEN", program_of(server, tenant))
     _, program = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     for _ in range(2):
-        exec(program.replace('"./memory"', ""), {})  # noqa: S102 -- it is our own
+        exec(program.replace('"./memory"', ""), {})  # noqa: S102 -- our own code
         assert "] user: I'm vegan.\n" in capsys.readouterr().out
 
 
 def _put(url: str, token: str, n: int) -> list[str]:
-    """Put a key ten times, now and then only if nobody has written since; return what was accepted."""
+    """Put a key ten times, sometimes with an expected version. Return the accepted texts."""
     accepted = []
     with Memory(url, token=token) as memory:
         for turn in range(10):
@@ -110,7 +107,7 @@ def _put(url: str, token: str, n: int) -> list[str]:
 def test_guarantee_4_concurrent_puts_of_one_key_leave_one_memory_with_gapless_versions(
     small_server: Server, tenant: str
 ) -> None:
-    """One memory, its versions gapless, and each put is either in its history or refused."""
+    """Each put is either rejected or in the history."""
     token = program_of(small_server, tenant)
     with ProcessPoolExecutor(8) as processes:
         putting = [processes.submit(_put, small_server.url, token, n) for n in range(8)]

@@ -1,4 +1,4 @@
-"""A person's export, imported where nothing is, exports the same and is corrected the same, on both runtimes."""
+"""After an import into an empty tenant, a user's data exports and corrects identically, on both runtimes."""
 
 import asyncio
 import os
@@ -17,7 +17,7 @@ from mnemolog.domain.copies import export_parts
 from tests.support.lives import AGENTS, CHATS, Life, assert_same
 from tests.support.sdk.wire import Http, bearer
 
-pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of requests, one after the other
+pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of sequential requests
 SEEDS = int(os.environ.get("MNEMOLOG_TEST_LIVES", "3"))
 
 
@@ -52,7 +52,7 @@ def live(open_place, seed, steps=45):
 
 
 def correct(place, user, dice):
-    """Erase or undo one thing. The same dice choose the same thing in both places."""
+    """Erase or undo one item. Equal seeds choose the same item in both places."""
     memory = place.memory
     export = memory.export(user=user)
     undos = list(dict.fromkeys(row["undo"] for row in export["messages"] if row.get("withdrawn")))
@@ -118,7 +118,7 @@ def test_a_newer_export_completes_an_older_one(open_place):
     old, life = live(open_place, 100, steps=20)
     new = open_place()
     new.memory.import_person(old.memory.export(user="ann"))
-    life.undos.clear()  # What is withdrawn in the new place stays so, also if its undo is reversed in the old one.
+    life.undos.clear()  # A withdrawal at the destination persists even if it is reversed at the source.
     for action in (life.learn, life.learn, life.undo, life.learn, life.remember, life.learn):
         action()
     export = old.memory.export(user="ann")
@@ -170,7 +170,8 @@ def test_an_import_keeps_an_extraction_due_or_done(small_server, tenant, extract
     event = {"sequence": 3, "body": {"content": "Hello"}, "type": "message", "emitter": {"type": "user", "id": "ann"}}
     session = {"id": "b", "space": "a", "participants": ["ann"], "lifecycle_strategies": [strategy], "events": [event]}
     export = {"user": "ann", "spaces": [{"id": "a"}], "sessions": [session | {"extraction": extraction}]}
-    token = small_server.operate("tokens", "create", "--tenant", tenant)["token"]  # No model does what is due there.
+    # This server has no model to run the due extraction.
+    token = small_server.operate("tokens", "create", "--tenant", tenant)["token"]
     with Memory(small_server.url, token=token) as memory, Http(small_server.url, bearer(token)) as http:
         assert memory.import_person(export, dry_run=True) == Imported(spaces=1, sessions=1, events=1)
         assert http.send("POST", "/people/anna/import", {"export": export}).json()["events"] == 1

@@ -1,4 +1,4 @@
-"""With a server, a client may name its token's tenant. With any other, nothing is read or written."""
+"""A client may specify its token's tenant. With any other tenant, nothing is read or written."""
 
 import asyncio
 
@@ -32,7 +32,7 @@ def test_guarantee_8_only_the_tokens_own_tenant_is_accepted(server, tenant, caps
 
 
 def test_nothing_is_written_to_a_server_that_ignores_the_tenant(server, tenant, monkeypatch):
-    """As one of an earlier release does, or one behind a proxy that drops the header."""
+    """This can be an older server, or one behind a proxy that drops the header."""
     token = server.token(tenant, "ann")
     send = httpx2.Client.send
 

@@ -21,7 +21,7 @@ BURST = 300
 
 @pytest.fixture
 def officer(small_server: Server, tenant: str) -> Iterator[Http]:
-    """Return who may read and write all of a tenant, and audit it."""
+    """Return a client that can read, write and audit a whole tenant."""
     made = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "program", "--role", "auditor")
     with Http(small_server.url, bearer(made["token"])) as http:
         yield http
@@ -29,7 +29,7 @@ def officer(small_server: Server, tenant: str) -> Iterator[Http]:
 
 @contextmanager
 def live(http: Http, after: str) -> Iterator[Iterator[tuple[str, Any]]]:
-    """Follow the feed behind an event; yields the id and content of each event that has one."""
+    """Follow the feed from an event, and yield each later event's id and content."""
 
     def events(lines: Iterator[str]) -> Iterator[tuple[str, Any]]:
         at = ""
@@ -47,7 +47,7 @@ def live(http: Http, after: str) -> Iterator[Iterator[tuple[str, Any]]]:
 
 
 def texts(entries: list[Any]) -> list[str]:
-    """Return the texts that entries tell of."""
+    """Return the texts in these feed entries."""
     return [change["after"] for one in entries for change in one["changes"] if change["field"] == "content"]
 
 

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.sdk
 
 
 def test_an_admin_can_place_a_hold_without_seeing_the_data(program: Http, small_server: Server, tenant: str) -> None:
-    """The right `admin` alone is enough; whoever has it for one person cannot hold another."""
+    """The `admin` right is sufficient, but a user-scoped admin cannot hold another user."""
     program.post("/memories", {"user": "ann", "text": "Ann likes tea"})
     admin = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")
     bound = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin", "--user", "bob")
@@ -31,7 +31,7 @@ def test_an_admin_can_place_a_hold_without_seeing_the_data(program: Http, small_
 
 @pytest.fixture
 def program(small_server: Server, tenant: str) -> Iterator[Http]:
-    """Return a program that works for all people of a tenant."""
+    """Return a client with access to all users of a tenant."""
     roles = [part for role in ("program", "auditor", "admin") for part in ("--role", role)]
     made = small_server.operate("tokens", "create", "--tenant", tenant, *roles)
     with Http(small_server.url, bearer(made["token"])) as http:

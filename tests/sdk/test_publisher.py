@@ -20,7 +20,7 @@ CHAT = Path(__file__).parents[2] / "examples" / "chat.txt"
 
 
 def made(outcome: Outcome) -> str:
-    """Return the id of what a command has made."""
+    """Return the id of the item that a command created."""
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0].subject
 
@@ -34,7 +34,6 @@ def bearer(server: Server, tenant: str) -> tuple[str, str, str]:
 
 
 def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Server, tenant: str) -> None:
-    """Sessions, events, memories: with the outcome's position, a read sees them; counts are whole."""
     client_id, secret, token = bearer(server, tenant)
     user = server.token(tenant, "ann")
     headers = {"Authorization": f"Token {user}"}
@@ -61,7 +60,7 @@ def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Serve
 
 
 def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, tenant: str) -> None:
-    """Another tenant in the events, another user's space, another tenant's memory: refused, or not there."""
+    """Covers a foreign tenant in the events, another user's space and another tenant's memory."""
     client_id, secret, _ = bearer(server, tenant)
     other_id, other_secret, _ = bearer(server, f"{tenant}-b")
     with Publisher(server.url, client_id=other_id, client_secret=other_secret) as other:
@@ -101,7 +100,6 @@ def test_the_command_line_publishes_over_http(
 
 
 def test_the_chat_example_recalls_earlier_statements(server: Server, tenant: str) -> None:
-    """It finds by meaning what it was told in the same conversation."""
     client_id, secret, token = bearer(server, tenant)
     options = ["--server", server.url, "--client", client_id, secret, "--bearer", token]
     said = run_example("chat_agent.py", *options, said=CHAT.read_text("utf-8"))

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.sdk
 
 @pytest.fixture(scope="module")
 def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Return a server that takes two requests a second of a tenant, and four at once."""
+    """Return a server that allows each tenant two requests per second, with bursts of four."""
     base = tmp_path_factory.mktemp("slow")
     runtime = Embedded(base, base / "models")
     with runtime.serve(model="hashing", tenant_rate="2", tenant_burst="4") as running:

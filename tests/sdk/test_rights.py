@@ -55,7 +55,7 @@ def list_protected_operations(http: Http) -> Iterator[tuple[str, str, dict[str, 
 def test_guarantee_8_each_right_allows_exactly_its_documented_routes(
     right: Right, small_server: Server, tenant: str
 ) -> None:
-    """A forbidden route is 403. The ids are made up, so an allowed route is usually 404."""
+    """Forbidden routes return 403. The ids are made up, so allowed routes usually return 404."""
     unknown_id = make_id(0, 0, bytes(32), 0)
     refused, allowed = [], []
     with connect_with_right(small_server, tenant, right) as http:

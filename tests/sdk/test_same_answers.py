@@ -32,7 +32,7 @@ CONDITIONS: tuple[dict[str, Any] | None, ...] = (
 
 
 async def program(memory: AsyncMemory) -> list[Any]:
-    """Use everything, and return what was answered, without ids and times."""
+    """Call every operation, and return the results without ids and times."""
     said: list[Any] = []
     entries = [await memory.add(text, user="ann", metadata=metadata) for text, metadata in TEXTS]
     for where in CONDITIONS:
@@ -67,7 +67,7 @@ async def program(memory: AsyncMemory) -> list[Any]:
 
 
 async def told(*where: Any, **how: Any) -> list[Any]:
-    """Run the program somewhere."""
+    """Run the program on a folder or a server."""
     async with AsyncMemory(*where, **how) as memory:
         return await program(memory)
 
@@ -75,7 +75,6 @@ async def told(*where: Any, **how: Any) -> list[Any]:
 def test_the_same_program_gives_the_same_answers(
     small_server: Server, tenant: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In this process, over HTTP, and on the distributed runtime."""
     token = small_server.operate("tokens", "create", "--tenant", tenant)["token"]
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     here = asyncio.run(told(tmp_path / "memory"))

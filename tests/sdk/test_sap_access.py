@@ -43,7 +43,7 @@ def _subscriber(sap_clients: Clients, server: Server, credentials: Credentials, 
 
 
 def test_the_sdk_reports_wrong_credentials(server: Server, tenant: str, sap_clients: Clients) -> None:
-    """A wrong secret, an unknown client and strange characters give OAuth2's own error, never an empty answer."""
+    """A wrong secret, an unknown client or unusual characters all give a standard OAuth2 error."""
     good = server.client(tenant)
     for bad in (
         Credentials(good.id, "wrong"),
@@ -82,9 +82,9 @@ def _count_fetches(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 def test_short_lived_tokens_are_fetched_for_each_call(
     small_server: Server, tenant: str, sap_clients: Clients, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A client works with tokens of one second, and one that has ended is refused with 401.
+    """The client works with one-second tokens, and an expired token gets 401.
 
-    On a slow machine a token may end on its way to the server: then the SDK fetches another and repeats the call.
+    On a slow machine a token may expire in transit, and the SDK then retries with a new one.
     """
     fetched = _count_fetches(monkeypatch)
     client = sap_clients(small_server.client(tenant), small_server)
@@ -138,7 +138,6 @@ def test_a_401_makes_the_sdk_fetch_a_new_token_and_retry_once(
     ],
 )
 def test_every_request_without_a_valid_token_gets_401_with_a_body(server: Server, header: Any) -> None:
-    """Missing, malformed and forged credentials of any scheme are 401 on both APIs, never 500 and never empty."""
     headers = {} if header is None else {"Authorization": header}
     with Http(server.url, headers) as http:
         for method, path in (
@@ -169,7 +168,7 @@ def test_oauth_and_api_tokens_work_on_both_apis(server: Server, tenant: str) -> 
 def test_credentials_in_an_authorization_header_are_accepted(
     server: Server, tenant: str, anybody: httpx.Client
 ) -> None:
-    """SDKs up to 0.45 send id and secret as HTTP Basic, unescaped; both styles give the same tenant's token."""
+    """SDKs up to 0.45 send the id and secret as unescaped HTTP Basic credentials."""
     good = server.client(tenant)
     basic = base64.b64encode(f"{good.id}:{good.secret}".encode()).decode()
     answer = anybody.post(
@@ -202,14 +201,12 @@ def test_credentials_in_an_authorization_header_are_accepted(
     ],
 )
 def test_a_bad_token_request_gets_an_oauth2_error(server: Server, body: bytes, status: int, error: str) -> None:
-    """Every mistake in a token request is an OAuth2 error with a description."""
     with Http(server.url, {"Content-Type": "application/x-www-form-urlencoded"}) as http:
         answer = http.post("/oauth/token", body)
     assert (answer.status_code, answer.json()["error"]) == (status, error)
 
 
 def test_a_bad_basic_header_returns_invalid_client(server: Server) -> None:
-    """No Authorization header causes a server error."""
     with Http(server.url, {"Content-Type": "application/x-www-form-urlencoded"}) as http:
         for header in ("Basic", "Basic !!!", "Basic /////w==", "Basic YQ==", "Bearer x", "Basic " + "QQ" * 5_000):
             answer = http.post("/oauth/token", b"grant_type=client_credentials", headers={"Authorization": header})
@@ -221,7 +218,7 @@ def test_a_bad_basic_header_returns_invalid_client(server: Server) -> None:
 
 @pytest.mark.usefixtures("_named_hosts")
 def test_guarantee_8_each_subscriber_is_a_separate_tenant(server: Server, tenant: str, sap_clients: Clients) -> None:
-    """The token host's first label alone names a subscriber; nobody else sees its data, equal agents or not."""
+    """The first label of the token host identifies the subscriber."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     clients = {
         "provider": sap_clients(credentials),
@@ -246,7 +243,7 @@ def test_guarantee_8_each_subscriber_is_a_separate_tenant(server: Server, tenant
 def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
     server: Server, tenant: str, sap_clients: Clients
 ) -> None:
-    """Without an identity zone the host means nothing; with `--subscribers` other labels are refused."""
+    """With `--subscribers`, other labels are rejected."""
     plain = server.client(tenant)
     sap_clients(plain).add_memory("a", "i", "of the tenant")
     for label in ("acme", ZONE):
@@ -259,7 +256,7 @@ def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
 
 
 def test_the_host_selects_the_tokens_tenant(server: Server, tenant: str) -> None:
-    """The zone, an IP and a single label are the provider, any other label is a subscriber of this provider."""
+    """The zone, an IP address or a single label selects the provider. Any other label selects a subscriber."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     with Http(server.url, bearer(token_of(server, credentials, "acme.example.com"))) as acme:
         acme.post("/v1/memories", {"agentID": "a", "invokerID": "i", "content": "of acme"})
@@ -282,7 +279,6 @@ def test_the_host_selects_the_tokens_tenant(server: Server, tenant: str) -> None
     "host", ["a_b.example.com", "-a.example.com", "größe.example.com", "a/b.c", "..", "a..b", "*.x"]
 )
 def test_an_invalid_host_label_gets_no_token(server: Server, tenant: str, host: str, anybody: httpx.Client) -> None:
-    """A label that is no RFC 1123 label is refused for a client with a zone, not read as some tenant."""
     made = server.client(tenant, "--identityzone", ZONE)
     form = {"grant_type": "client_credentials", "client_id": made.id, "client_secret": made.secret}
     answer = anybody.post("/oauth/token", data=form, headers={b"Host": host.encode()})
@@ -298,7 +294,7 @@ def _count(server: Server, token: str) -> int:
 
 
 def test_no_auth_mode_works_with_and_without_credentials(open_server: Server, sap_clients: Clients) -> None:
-    """A client without token URL works, as does one with credentials; after close() the former raises."""
+    """A client without a token URL raises after close()."""
     config = AgentMemoryConfig(base_url=open_server.url)
     client = create_client(config=config, access_strategy=AccessStrategy.PROVIDER)
     made = client.add_memory("a", "i", "hello there")
@@ -320,7 +316,7 @@ def test_no_auth_mode_works_with_and_without_credentials(open_server: Server, sa
 
 
 def test_leading_double_slashes_in_a_path_are_collapsed(server: Server, tenant: str) -> None:
-    """SDKs up to 0.45 keep a slash at the end of the base URL; `//v1/…` and absolute targets lead to the same."""
+    """SDKs up to 0.45 keep the base URL's trailing slash. Absolute request targets work too."""
     headers = bearer(token_of(server, server.client(tenant)))
     body = json.dumps({"agentID": "a", "invokerID": "i", "content": "hello"})
     for target in ("//v1/memories", "///v1/memories", f"{server.url}/v1/memories", "HTTP://proxy.test/v1/memories"):
@@ -346,7 +342,7 @@ def test_get_and_delete_accept_a_content_type_without_a_body(server: Server, ten
 def _exchange(
     server: Server, method: str, target: str, headers: dict[str, str], body: str | None = None
 ) -> tuple[int, bytes]:
-    """Send a request whose target is what is written here, which no HTTP library tidies up."""
+    """Send a request with exactly this target, which an HTTP library would normalise."""
     connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=30)
     try:
         connection.putrequest(method, target)

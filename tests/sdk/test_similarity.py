@@ -50,7 +50,6 @@ QUERIES = (
 def test_known_pairs_have_their_known_similarity(
     sap: AgentMemoryClient, content: str, query: str, similarity: float
 ) -> None:
-    """The pairs that were measured with the model come out as measured."""
     sap.add_memory(*WHO, content)
     (hit,) = sap.search_memories(*WHO, query, threshold=0.0)
     assert hit.similarity == pytest.approx(similarity, abs=0.03)

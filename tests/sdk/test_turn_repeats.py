@@ -61,7 +61,7 @@ def test_a_regeneration_replaces_the_answer_once_the_new_one_is_stored(talk):
     assert list_contents(turn) == ["Hello", "Hi!", "What shall I cook?"]
     assert talk.messages()[-1] == old
 
-    new = talk.finish_turn(pickle.loads(pickle.dumps(turn)), "A curry.")  # noqa: S301 -- our own
+    new = talk.finish_turn(pickle.loads(pickle.dumps(turn)), "A curry.")  # noqa: S301 -- trusted data
     for again in (
         talk.regenerate(old.id, idempotency_key="2"),
         talk.regenerate(turn.question.id, idempotency_key="2"),

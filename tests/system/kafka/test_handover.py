@@ -60,7 +60,7 @@ def test_writes_continue_however_long_the_next_owner_takes_to_catch_up(kafka, tm
             await until_async(lambda: states(old) == states(new) == ["works"])
 
             rebalances = caplog.text.count("works on partitions")
-            time.sleep(cluster.session + 2)  # noqa: ASYNC251 -- a turn that takes longer than the group's session
+            time.sleep(cluster.session + 2)  # noqa: ASYNC251 -- blocks longer than the group's session timeout
             await write_everywhere(log)
             assert caplog.text.count("works on partitions") == rebalances
 

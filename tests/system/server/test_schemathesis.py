@@ -80,7 +80,7 @@ def test_guarantee_10_no_request_to_v1_causes_a_server_error(server: ServerProce
         "clients", "create", "--tenant", "acme", "--role", "auditor", "--role", "admin", "--data", str(server.data)
     )
     form = f"grant_type=client_credentials&client_id={made['id']}&client_secret={made['secret']}"
-    with urllib.request.urlopen(f"{server.url}/oauth/token", form.encode(), timeout=20) as answer:  # noqa: S310 -- ours
+    with urllib.request.urlopen(f"{server.url}/oauth/token", form.encode(), timeout=20) as answer:  # noqa: S310 -- safe
         api = Api(server.url, json.loads(answer.read())["access_token"])
     ids = [api.add(number).body["id"] for number in range(8)]
     document = described(server, tmp_path / "openapi.json", {"id": ids})
