@@ -41,7 +41,7 @@ def read_texts(tab, selector):
     return tab.eval(f"[...document.querySelectorAll('{selector}')].map((element) => element.innerText)")
 
 
-def test_an_auditor_clicks_from_the_log_to_a_session_and_sees_its_whole_story(tab):
+def test_an_auditor_navigates_from_the_log_to_a_sessions_full_history(tab):
     tab.see("Corrected.")
     assert read_texts(tab, "h1") == ["Log"]
     assert read_texts(tab, "nav a") == ["Log", "Erasures", "System"]

@@ -59,7 +59,7 @@ def test_an_undo_shows_its_echoes_and_can_keep_them(tab, memory):
     assert [message.withdrawn for message in talk.messages()] == [False, True, False]
 
 
-def test_a_text_is_forgotten_and_is_in_no_address(tab, memory):
+def test_an_erased_text_never_appears_in_a_url(tab, memory):
     talk = plant_account(memory, "fay")
     visit(tab, "person/fay")
     tab.click("Forget one thing…")
@@ -71,7 +71,7 @@ def test_a_text_is_forgotten_and_is_in_no_address(tab, memory):
     assert not [url for url in [*tab.asked(), tab.eval("location.href")] if "is+6666" in url or "is%206666" in url]
 
 
-def test_a_false_hit_of_a_text_is_left_out(tab, memory):
+def test_a_false_match_can_be_excluded_from_an_erasure(tab, memory):
     talk = memory.conversation("shop", user="gus")
     for text in ("My PIN is 4821.", "Order 148215 is late."):
         talk.add("user", text)
@@ -123,7 +123,7 @@ def spread_statement(memory, user, more=0):
     return lie, talk
 
 
-def test_an_undo_warns_first_and_takes_the_ticked_answers(tab, memory, tmp_path):
+def test_an_undo_warns_first_and_includes_the_selected_answers(tab, memory, tmp_path):
     _, talk = spread_statement(memory, "ida", more=20)
     visit(tab, "talk/ida/assistant/impostor")
     tab.click("Undo…")
@@ -139,7 +139,7 @@ def test_an_undo_warns_first_and_takes_the_ticked_answers(tab, memory, tmp_path)
     assert [message.text for message in talk.messages(withdrawn=False)] == ["Avoid Brenner."]
 
 
-def test_an_erasure_takes_the_ticked_answers(tab, memory, tmp_path):
+def test_an_erasure_includes_the_selected_answers(tab, memory, tmp_path):
     lie, talk = spread_statement(memory, "eve")
     visit(tab, f"person/eve?id={lie.id}")
     tab.click("Erase…", "aside button")

@@ -41,7 +41,7 @@ def small(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         yield running
 
 
-def test_the_threshold_shows_as_many_as_a_program_gets(browser: Chromium, house: House) -> None:
+def test_the_threshold_preview_counts_the_same_hits_as_a_programs_search(browser: Chromium, house: House) -> None:
     """At nine of them, by the number that the page says."""
     agent = house.agent("support-bot")
     for text in FACTS:
@@ -120,7 +120,7 @@ def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chro
 
 @pytest.mark.timeout(900)  # 100 s on two idle cores
 @pytest.mark.parametrize("users", [1_100, 10_000])
-def test_many_users_are_listed_and_the_live_log_misses_nothing_of_a_burst(
+def test_many_users_are_listed_and_the_live_log_shows_every_fact_of_a_burst(
     browser: Chromium, small: House, users: int
 ) -> None:
     """All users are counted, and the live log misses none of a thousand new facts."""
@@ -146,7 +146,7 @@ def test_many_users_are_listed_and_the_live_log_misses_nothing_of_a_burst(
     assert opened.eval("document.querySelectorAll('.line').length") < 100, "only visible rows are drawn"
 
 
-def test_a_click_counts_although_rows_are_drawn_again_meanwhile(browser: Chromium, house: House) -> None:
+def test_a_click_registers_even_if_the_rows_are_redrawn_during_it(browser: Chromium, house: House) -> None:
     """New facts come in between the press and the release of a button."""
     opened = tab(browser, house, "log", "Bob likes tea.")
     place = (

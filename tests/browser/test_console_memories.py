@@ -74,7 +74,7 @@ def learn_move(memory, user):
     talk.add("assistant", "It is sunny <b>today</b>.", given=memory.search("live", user=user))
 
 
-def test_the_link_of_the_first_start_shows_everything(tab, tmp_path):
+def test_the_link_printed_at_first_start_gives_full_access(tab, tmp_path):
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "serve", "--data", tmp_path / "data", "--port", "0"]
     environment = os.environ | {"MNEMOLOG_MODEL": "hashing"}
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as server:
@@ -143,7 +143,7 @@ def test_old_chats_have_titles_and_dates_and_are_searched(tab, memory):
     assert tab.eval("document.querySelector('.memory').offsetHeight") < 100
 
 
-def test_tools_are_not_shown_as_answers(tab, house, token):
+def test_tool_calls_are_not_shown_as_answers(tab, house, token):
     items = [
         {"role": "user", "content": "Where is my order?"},
         {"type": "function_call", "call_id": "1", "name": "find_order", "arguments": '{"id": 88213}'},
@@ -181,7 +181,7 @@ def test_an_answer_shows_its_record_and_what_changed(tab, memory):
     assert changed.text in tab.eval("document.querySelector('.memory').innerText")
 
 
-def test_a_guess_uses_its_turn_and_no_search_of_an_operator(tab, house, token, memory):
+def test_a_guessed_explanation_uses_the_turns_own_search_and_ignores_operator_searches(tab, house, token, memory):
     memory.add("Allergic to peanuts.", user="nina")
     talk = memory.conversation("dinner", user="nina")
     for question in ("Which address?", "Can I eat peanuts?", "Cancel my plan"):
@@ -223,7 +223,7 @@ def test_a_learned_memory_shows_its_origin_and_is_erased_with_it(tab, memory):
     assert {talk.name for talk in memory.conversations(user="lea")} == {"weather"}
 
 
-def test_a_conversation_is_undone_after_a_preview_and_that_is_reversed(tab, memory):
+def test_a_conversation_is_undone_after_a_preview_and_the_undo_can_be_reversed(tab, memory):
     learn_move(memory, "uma")
     before = list_texts(memory, "uma")
     visit(tab, "talk/uma/assistant/Lisbon")
@@ -244,7 +244,7 @@ def test_a_conversation_is_undone_after_a_preview_and_that_is_reversed(tab, memo
     tab.see("Everybody")
 
 
-def test_an_author_is_undone_only_as_far_as_previewed(tab, house, memory):
+def test_undoing_an_author_reverts_only_the_previewed_changes(tab, house, memory):
     account = memory.add("Account 111.", user="vera")
     with Memory(house.server.url, token=house.token(name="crm-sync")) as sync:
         sync.add("Earlier.", user="vera")
@@ -264,7 +264,7 @@ def test_an_author_is_undone_only_as_far_as_previewed(tab, house, memory):
     assert list_texts(memory, "walt") == ["Of another person."]
 
 
-def test_what_explains_an_answer_comes_first(tab, memory):
+def test_the_explanation_of_an_answer_lists_the_most_relevant_items_first(tab, memory):
     habits = ("supports Benfica", "drinks oat milk", "works night shifts", "has a cat called Tom", "drives a Skoda")
     entries = [memory.add(f"The user {habit}.", user="carla") for habit in habits]
     address = memory.add("Carla's address is Hauptstr. 5, Berlin.", user="carla")

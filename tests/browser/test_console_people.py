@@ -77,7 +77,7 @@ def test_an_export_appears_among_the_reads_of_each_agent(tab: Tab, office: House
     tab.see("curious: 1 read across all agents")
 
 
-def test_sessions_of_a_person_without_single_memories_can_be_opened(tab: Tab, office: House) -> None:
+def test_sessions_can_be_opened_for_a_user_without_memories(tab: Tab, office: House) -> None:
     """Whoever uses only memory spaces has nothing else to look at."""
     agent = office.agent("planner")
     space = wrote(agent, "POST", "/api/v2/memory/new/", description="desk")["memorySpaceId"]
@@ -98,7 +98,7 @@ def test_a_person_with_only_messages_opens_on_their_conversations(tab: Tab, offi
     assert "has no memories" not in tab.text()
 
 
-def test_the_days_of_the_slider_are_right_after_clocks_were_changed(tab: Tab, office: House) -> None:
+def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, office: House) -> None:
     """The marks stand at midnight, and are equally many days apart."""
     tab.go(f"{office.server.url}/console#/person/ann")
     tab.until("document.querySelector('.track .day')")
@@ -140,7 +140,7 @@ def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, off
     person.close()
 
 
-def test_a_click_on_the_navigation_outlasts_a_redraw(browser, tmp_path):
+def test_a_navigation_click_survives_a_redraw(browser, tmp_path):
     """Closing a dialog draws the screen again a moment later, which may be while the mouse button is down."""
     with House(tmp_path) as house:
         tab = browser.tab(house.link())

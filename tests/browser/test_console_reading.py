@@ -48,7 +48,7 @@ def read_texts(tab, selector):
     return tab.eval(f"[...document.querySelectorAll({selector!r})].map((node) => node.textContent)")
 
 
-def test_markdown_is_formatted_and_stays_text(tab, memory):
+def test_markdown_is_rendered_without_interpreting_html(tab, memory):
     memory.conversation("parcel", user="mia").add("assistant", ANSWER)
     visit(tab, "talk/mia/assistant/parcel")
     assert read_texts(tab, ".bubble pre") == [CODE]
@@ -72,7 +72,7 @@ def test_an_untitled_conversation_shows_its_first_line(tab, memory):
     assert read_texts(tab, ".memory .words") == [f"Where is my parcel {MARKUP}? 5f0c9a1e-77b2"]
 
 
-def test_what_an_answer_was_given_has_speaker_date_and_conversation(tab, memory):
+def test_an_answers_sources_show_their_speaker_date_and_conversation(tab, memory):
     then = datetime(2024, 3, 5, 12, tzinfo=UTC)
     earlier = memory.conversation("t-1", user="wes", title="Moving")
     given = [
@@ -94,7 +94,7 @@ def test_what_an_answer_was_given_has_speaker_date_and_conversation(tab, memory)
     }
 
 
-def test_an_erasure_links_the_conversations_in_which_a_speaker_stays(tab, memory):
+def test_an_erasure_links_to_conversations_that_still_name_the_user_as_a_speaker(tab, memory):
     memory.add("Likes tea.", user="zoe")
     memory.conversation("standup", user="team").add("user", "I am ill today.", name="zoe")
     memory.search_messages("ill", user="team")

@@ -25,7 +25,7 @@ def memory(house):
         yield client
 
 
-def test_a_wrong_version_leads_to_the_people_who_were_told_it_and_to_its_undo(tab, memory):
+def test_a_wrong_version_links_to_its_recipients_and_to_its_undo(tab, memory):
     question = "Up to how many euros are hotel stays refunded?"
     rule = memory.add("Hotel stays are refunded up to 140 euros a night.", user=SHARED)
     right = memory.conversation("trip", user="ann").begin_turn(question).finish("Up to 140 euros.")
@@ -60,7 +60,7 @@ def test_a_wrong_version_leads_to_the_people_who_were_told_it_and_to_its_undo(ta
     assert (memory.get_message(last.id).withdrawn, memory.get(rule.id).text) == (False, wrong.text)
 
 
-def test_the_preview_lists_the_calls_that_rested_on_a_rule(tab, memory):
+def test_the_preview_lists_the_tool_calls_that_relied_on_a_rule(tab, memory):
     memory.add("Damaged orders are refunded up to 730 euros.", user=SHARED, agent="till", pinned=True)
     turn = memory.conversation("shop", user="dan", agent="till").begin_turn("Please refund order 7.")
     turn.finish(call_tool("c1", euros=730, note=f"*paid* {MARKUP}"))

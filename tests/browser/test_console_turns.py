@@ -94,7 +94,7 @@ def test_a_later_message_accepts_a_pending_question(tab, memory):
     assert read_texts(tab, ".pending .bubble") == ["Stopped?"]
 
 
-def test_why_shows_the_opening_and_the_end_of_a_long_chat(tab, memory):
+def test_the_explanation_shows_the_start_and_end_of_a_long_chat(tab, memory):
     chat = memory.conversation("trip", user="cem")
     texts = [f"Message {number} {MARKUP}" for number in range(20)]
     chat.add_many([{"role": ("user", "assistant")[number % 2], "text": text} for number, text in enumerate(texts)])

@@ -72,7 +72,7 @@ def test_a_providers_error_is_shown_as_plain_text(browser: Chromium, guarded: Ho
     assert tab.troubles() == []
 
 
-def test_somebody_without_a_role_or_a_memory_learns_why(
+def test_a_user_without_a_role_or_memories_sees_an_explanation(
     browser: Chromium, guarded: House, oidc: Issuer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The provider's name for them may be none that agents use, so the page shows it."""

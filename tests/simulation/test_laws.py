@@ -87,7 +87,7 @@ def require_no_breach(breaches):
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_example(engine, called, name):
+def test_each_example_obeys_the_laws(engine, called, name):
     steps = parse_story(EXAMPLES[name])
     assert steps in engine.outcomes, "a step had nothing to work on"
     require_no_breach(breach for end in range(len(steps)) for breach in engine.outcomes[steps[: end + 1]].breaches)
@@ -105,7 +105,7 @@ def test_pairs_of_an_event(engine, setting, event):
     require_no_breach(engine.play(list_pairs(STATES, [event], setting), replays_all=False))
 
 
-def test_statements_end_with_their_messages(learner_url, exported_models, monkeypatch):
+def test_recalled_statements_are_removed_with_their_messages(learner_url, exported_models, monkeypatch):
     """With a real embedding model, what users have said about themselves also reaches unrelated requests."""
     monkeypatch.setenv("MNEMOLOG_MODELS", str(exported_models))
     engine = Engine(partial(FolderStore, learner_url, DEFAULT_MODEL))
@@ -138,7 +138,7 @@ def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
 # ---- the test itself -------------------------------------------------------------------------------------------------
 
 
-def test_every_writing_call_is_in_a_row(called):
+def test_every_writing_call_is_covered_by_a_row(called):
     missing = [(kind, name) for kind, name in PUBLIC_CALLS if (kind, name) not in called]
     assert not [f"{kind.__name__}.{name}" for kind, name in missing if name not in EXCUSED_CALLS[kind.__name__].split()]
 
@@ -155,7 +155,7 @@ def test_every_adapter_is_a_reader_and_every_reader_shows_something(engine, call
     assert READERS.keys() - showing == {"statements"}  # It has a test of its own.
 
 
-def test_every_limit_is_still_met(engine):
+def test_every_known_limit_still_occurs(engine):
     """A limit must go with its cause, or it could hide a new fault."""
     breaches = engine.play(parse_story(limit.example) for limit in LIMITS)
     require_no_breach(breaches)

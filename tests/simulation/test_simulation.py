@@ -69,12 +69,12 @@ def assert_invariant(invariant: str, seeds: range) -> None:
     assert not failures, f"{len(failures)} of {len(seeds)} worlds; the first:\n{failures[0]}"
 
 
-def test_guarantee_1_numbers_are_gapless_and_never_used_again(seeds: range) -> None:
+def test_guarantee_1_numbers_are_gapless_and_never_reused(seeds: range) -> None:
     """Stream versions, a slot's ordinals, a session's sequence ids, a group's numbers; times rise within a stream."""
     assert_invariant("numbers", seeds)
 
 
-def test_guarantee_2_an_accepted_command_has_its_facts_exactly_once_all_or_none(seeds: range) -> None:
+def test_guarantee_2_an_accepted_commands_facts_are_written_atomically_and_exactly_once(seeds: range) -> None:
     assert_invariant("facts once", seeds)
 
 
@@ -107,7 +107,7 @@ def test_hash_chains_verify_after_compaction(seeds: range) -> None:
     assert_invariant("chains", seeds)
 
 
-def test_the_same_commands_give_the_same_facts_to_the_byte(seeds: range) -> None:
+def test_the_same_commands_produce_byte_identical_facts(seeds: range) -> None:
     """Restarts and batch sizes must not affect the facts."""
     assert_invariant("determinism", seeds)
 
@@ -120,7 +120,9 @@ def test_an_audit_finds_nothing_wrong(seeds: range) -> None:
     assert_invariant("audit", seeds)
 
 
-def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_answer(seeds: range) -> None:
+def test_guarantee_7_an_erasure_covers_everything_before_its_request_and_nothing_after_its_response(
+    seeds: range,
+) -> None:
     async def simulate(seed: int) -> None:
         world = ForgettingWorld(seed)
         try:
@@ -135,7 +137,9 @@ def test_guarantee_7_an_erasure_takes_all_before_its_call_and_nothing_after_its_
         asyncio.run(simulate(seed))
 
 
-def test_guarantee_7_a_restored_backup_protects_as_the_log_did(seeds: range, tmp_path: Path) -> None:
+def test_guarantee_7_a_restored_backup_keeps_the_same_protections_as_the_original_log(
+    seeds: range, tmp_path: Path
+) -> None:
     """Nothing erased is back and nothing else is lost; holds, undos, retirements and policies are as they were."""
 
     async def simulate(seed: int) -> None:
