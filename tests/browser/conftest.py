@@ -1,4 +1,4 @@
-"""Fixtures: one browser for a file, and a server with a past; skipped plainly where there is no Chromium."""
+"""Fixtures for a browser and a populated server. The tests are skipped without Chromium."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from tests.support.browser.house import House, ann
 
 @pytest.fixture(scope="module")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chromium]:
-    """Return a browser."""
     program()
     with Chromium(tmp_path_factory.mktemp("profile")) as running:
         yield running
@@ -20,8 +19,8 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chromium]:
 
 @pytest.fixture(scope="module")
 def house(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """Return a server that has heard Ann's story."""
-    del browser  # without one, no server is started
+    """Return a server populated with Ann's data."""
+    del browser  # skips first if there is no browser
     with House(tmp_path_factory.mktemp("house"), usage="queries") as running:
         ann(running)
         yield running

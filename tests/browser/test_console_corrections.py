@@ -1,4 +1,4 @@
-"""Pinning, echoes and erasure plans in the console, judged by what a program sees afterwards."""
+"""Pinning, echoes and erasure plans in the console, checked through the client."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The console in a real Chromium: thresholds, an erasure through a crash, many people, bad days, scripts, phones."""
+"""Longer console tests: thresholds, erasure across a crash, many users, outages, writing systems and phones."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FACTS = ("She likes tea", "She lives in Hamburg", "Her dog likes the park", "She
 
 
 def tab(browser: Chromium, house: House, place: str, text: str) -> Tab:
-    """Return a tab that is signed in and shows a place."""
+    """Return a signed-in tab on the given screen."""
     opened = browser.tab(house.link())
     opened.see("Sign out")
     opened.go(f"{house.server.url}/console#/{place}")
@@ -35,14 +35,14 @@ def tab(browser: Chromium, house: House, place: str, text: str) -> Tab:
 
 @pytest.fixture
 def small(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """Return a server of its own, for what kills it."""
+    """Return a private server, for tests that kill it."""
     del browser
     with House(tmp_path_factory.mktemp("small")) as running:
         yield running
 
 
 def test_the_threshold_preview_counts_the_same_hits_as_a_programs_search(browser: Chromium, house: House) -> None:
-    """At nine of them, by the number that the page says."""
+    """Nine thresholds are checked."""
     agent = house.agent("support-bot")
     for text in FACTS:
         wrote(agent, "POST", "/memories", user="cleo", agent="support-bot", text=text)
@@ -61,7 +61,7 @@ def test_the_threshold_preview_counts_the_same_hits_as_a_programs_search(browser
 def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     browser: Chromium, small: House, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """From the preview to the receipt, with a kill between them; the receipt holds, and tells an outsider no name."""
+    """The server is killed between preview and receipt. The receipt verifies and contains no name."""
     agent = small.agent("support-bot")
     for number in range(30):
         wrote(agent, "POST", "/memories", user="ann", text=f"Ann knows {number}.")
@@ -73,7 +73,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     erasing.see("cannot be undone")
     assert erasing.eval("document.querySelector('dialog button.danger').disabled")
     erasing.write("ann")
-    with small.slow():  # or it might be done before the kill
+    with small.slow():  # otherwise it might finish before the kill
         erasing.click("Erase 30 records", "button")
         small.killed()
     erasing.see("trying again")
@@ -95,7 +95,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
 
 
 def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chromium, small: House) -> None:
-    """From its details, with all versions; and from the log, which no longer says what it was."""
+    """All versions are erased, and the log no longer shows the text."""
     agent = small.agent("support-bot")
     home = wrote(agent, "POST", "/memories", user="ann", agent="support-bot", text="Ann lives in Berlin.")["id"]
     wrote(agent, "PATCH", f"/memories/{home}", text="Ann lives in Hamburg.")
@@ -123,7 +123,6 @@ def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chro
 def test_many_users_are_listed_and_the_live_log_shows_every_fact_of_a_burst(
     browser: Chromium, small: House, users: int
 ) -> None:
-    """All users are counted, and the live log misses none of a thousand new facts."""
     agent = small.agent("support-bot")
 
     def meet(number: int) -> None:
@@ -164,7 +163,6 @@ def test_a_click_registers_even_if_the_rows_are_redrawn_during_it(browser: Chrom
 def test_an_unavailable_server_and_an_ended_session_are_reported_and_input_is_kept(
     browser: Chromium, small: House
 ) -> None:
-    """A server that is away is named, and what was typed stays; a session that ends in an erasure says so."""
     wrote(small.agent("support-bot"), "POST", "/memories", user="ann", text="Ann likes tea.")
     opened = browser.tab(f"{small.server.url}/console")
     opened.see("Sign in to mnemolog")
@@ -192,7 +190,6 @@ def test_an_unavailable_server_and_an_ended_session_are_reported_and_input_is_ke
 
 
 def test_a_full_disk_and_a_slow_server_lose_no_input(browser: Chromium, small: House) -> None:
-    """What was typed stays, with the reason beside it, and is kept once there is room; a late answer still comes."""
     opened = tab(browser, small, "people", "No memories yet")
     typed = "document.querySelector('textarea').value"
     opened.click("Add memory…")
@@ -224,7 +221,7 @@ TEXTS = {
 
 @pytest.mark.parametrize("scheme", ["light", "dark", "forced"])
 def test_each_screen_fits_a_phone(browser: Chromium, house: House, scheme: str) -> None:
-    """Nothing scrolls sideways at 320 pixels, whatever was written, and all of it can be read."""
+    """Nothing scrolls sideways at 320 pixels, and all text stays readable."""
     agent = house.agent("support-bot")
     made = [wrote(agent, "POST", "/memories", user=name, text=text)["id"] for name, text in TEXTS.items()]
     opened = tab(browser, house, "people", "unbroken")

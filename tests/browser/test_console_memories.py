@@ -1,4 +1,4 @@
-"""Editing, searching, explaining and undoing in the console, judged by what a program sees afterwards."""
+"""Editing, searching, explaining and undoing in the console, checked through the client."""
 
 import asyncio
 import os

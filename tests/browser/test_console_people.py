@@ -1,4 +1,4 @@
-"""The console for requests of one person: everybody is found, can be erased, and learns who looked."""
+"""Handling a user's requests in the console: finding them, erasing them, and showing who read their data."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from tests.support.browser.house import House, wrote
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _ACCENT = "Jose\u0301"
-"""José, with the accent as a letter of its own, as some keyboards and file systems write it."""
+"""José with a combining accent, as some keyboards and file systems write it."""
 
 
 @pytest.fixture(scope="module")
 def office(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """Return a server that has known people for more than a year."""
-    del browser  # without one, no server is started
+    """Return a server with more than a year of data."""
+    del browser  # skips first if there is no browser
     with House(tmp_path_factory.mktemp("office")) as house:
-        house.set(datetime(datetime.now(UTC).year - 1, 7, 1, tzinfo=UTC))  # clocks were put back since
+        house.set(datetime(datetime.now(UTC).year - 1, 7, 1, tzinfo=UTC))  # daylight saving time has ended since then
         agent = house.agent("planner")
         for name in ("ann", _ACCENT, "two\nlines"):
             wrote(agent, "POST", "/memories", user=name, agent="planner", text="Likes tea.")
@@ -37,7 +37,7 @@ def office(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 @pytest.fixture
 def tab(browser: Chromium, office: House) -> Tab:
-    """Return a tab in which somebody is signed in, in a zone whose clocks change."""
+    """Return a signed-in tab in a time zone with daylight saving time."""
     tab = browser.tab(office.link())
     tab.see("Sign out")
     tab.ask("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
@@ -45,7 +45,7 @@ def tab(browser: Chromium, office: House) -> Tab:
 
 
 def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -> None:
-    """Also if it is stored with other letters that look the same, or with a line break."""
+    """The stored name may use different Unicode characters or contain a line break."""
     tab.see("two lines")
     tab.press_on("document.getElementById('filter')")
     tab.write("josé")
@@ -65,7 +65,6 @@ def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -
 
 
 def test_an_export_appears_among_the_reads_of_each_agent(tab: Tab, office: House) -> None:
-    """An export shows what every agent keeps, so it stands with each of them."""
     agent = office.agent("curious")
     assert agent.get("/people/ann/export").is_success
     reads = "/audit/usage?invokerID=ann"
@@ -78,7 +77,7 @@ def test_an_export_appears_among_the_reads_of_each_agent(tab: Tab, office: House
 
 
 def test_sessions_can_be_opened_for_a_user_without_memories(tab: Tab, office: House) -> None:
-    """Whoever uses only memory spaces has nothing else to look at."""
+    """A user of memory spaces may have no other data."""
     agent = office.agent("planner")
     space = wrote(agent, "POST", "/api/v2/memory/new/", description="desk")["memorySpaceId"]
     session = wrote(agent, "POST", f"/api/v2/memory/{space}/sessions/", participants=["erik"])["id"]
@@ -99,7 +98,7 @@ def test_a_person_with_only_messages_opens_on_their_conversations(tab: Tab, offi
 
 
 def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, office: House) -> None:
-    """The marks stand at midnight, and are equally many days apart."""
+    """The marks are at midnight and evenly spaced."""
     tab.go(f"{office.server.url}/console#/person/ann")
     tab.until("document.querySelector('.track .day')")
     told = tab.eval("[...document.querySelectorAll('.track .day')].map((one) => one.innerText)")
@@ -109,7 +108,7 @@ def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, o
 
 
 def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, office: House) -> None:
-    """Nobody waits in vain before the page, and it goes on when the hold is released."""
+    """The erasure continues when the hold is released."""
     agent = office.agent("planner")
     wrote(agent, "POST", "/memories", user="gus", agent="planner", text="Gus likes tea.")
     sign = {"authorization": f"Bearer {office.token('program', 'admin')}"}
@@ -159,7 +158,7 @@ def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
         tab.click("Erase…")
         tab.click("Continue")
         tab.write("ann")
-        reader.execute("BEGIN")  # while it reads, the file cannot be overwritten
+        reader.execute("BEGIN")  # an open reader prevents overwriting the file
         reader.execute("SELECT count(*) FROM commands").fetchall()
         tab.key("Enter")
         tab.see("What remains")

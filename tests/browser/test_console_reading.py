@@ -1,4 +1,4 @@
-"""Reading conversations in the console: first lines, Markdown, and who said what an answer was given."""
+"""Reading conversations in the console: first lines, Markdown, and the sources of an answer."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""Shared memories in the console: from an answer to its rule, to those who were told it, and to the undo."""
+"""Shared memories in the console: tracing an answer to its rule and recipients, and undoing the rule."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The console shows a turn with its tool calls, and the context for a trial question, of which nothing is stored."""
+"""The console shows a turn's tool calls, and the context for a trial question without storing it."""
 
 import json
 import re

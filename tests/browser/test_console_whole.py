@@ -1,4 +1,4 @@
-"""What was edited in the database past the server is noticed, is not served, and is said where people look."""
+"""Direct edits to the database are detected, never served, and reported."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _EDIT = "UPDATE view_rows SET fields = replace(fields, 'Berlin', 'Moscow') WHERE
 def test_a_memory_edited_outside_the_server_is_refused_and_reported(
     browser: Chromium, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """In the answer, in `/health/ready`, in `/audit/overview` and on the page System; the next start mends it."""
+    """It is reported in the response, `/health/ready`, `/audit/overview` and the System page. A restart repairs it."""
     with House(tmp_path_factory.mktemp("edited")) as house:
         agent = house.agent("support-bot")
         for text in ("Ann lives in Berlin.", "Ann likes tea."):

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def oidc() -> Iterator[Issuer]:
-    """Return an issuer that browsers take for another site than the server."""
+    """Return an issuer that browsers treat as a different site."""
     with issuing("localhost") as running:
         running.granted = {"roles": ["mnemolog.auditor", "mnemolog.program"]}
         yield running
@@ -25,7 +25,7 @@ def oidc() -> Iterator[Issuer]:
 
 @pytest.fixture(scope="module")
 def guarded(browser: Chromium, oidc: Issuer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """Return a server where people sign in there."""
+    """Return a server that uses this issuer for sign-in."""
     del browser
     told = {"oidc_issuer": oidc.url, "oidc_audience": AUDIENCE, "oidc_client": CLIENT, "oidc_client_secret": SECRET}
     with House(tmp_path_factory.mktemp("guarded"), **told) as running:
@@ -34,7 +34,7 @@ def guarded(browser: Chromium, oidc: Issuer, tmp_path_factory: pytest.TempPathFa
 
 
 def test_signing_in_at_the_provider_returns_to_the_same_page(browser: Chromium, guarded: House, oidc: Issuer) -> None:
-    """Nothing is left in the address, and names reach nobody; after an hour nobody is asked again."""
+    """No code stays in the URL, no names leak, and the session renews without a prompt."""
     tab = browser.tab(f"{guarded.server.url}/console#/person/ann")
     tab.click("Sign in at localhost")
     tab.click("Ann", "a")
@@ -58,7 +58,7 @@ def test_signing_in_at_the_provider_returns_to_the_same_page(browser: Chromium, 
 
 
 def test_a_providers_error_is_shown_as_plain_text(browser: Chromium, guarded: House) -> None:
-    """In its own words, as text; but not what a mere link says."""
+    """Error text from a forged link is not shown."""
     tab = browser.tab(f"{guarded.server.url}/console")
     tab.click("Sign in at localhost")
     tab.click("Nobody", "a")
@@ -75,7 +75,7 @@ def test_a_providers_error_is_shown_as_plain_text(browser: Chromium, guarded: Ho
 def test_a_user_without_a_role_or_memories_sees_an_explanation(
     browser: Chromium, guarded: House, oidc: Issuer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The provider's name for them may be none that agents use, so the page shows it."""
+    """The page shows the provider's user id, which may differ from the one agents use."""
     for claims in ("granted", "proven"):
         monkeypatch.setattr(oidc, claims, {"sub": "7f3c-zoe"})
     tab = browser.tab(f"{guarded.server.url}/console")

@@ -1,4 +1,4 @@
-"""`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (550 in `make test-all`).
+"""`make simulate ARGS="--seed N"` reruns one world, and `--runs N` runs N (550 in `make test-all`).
 
 The worlds are always the same, so that a run depends only on the commit. With `--nightly NUMBER`, all but the first 50
 take their seeds from that number, and look for new faults.
@@ -12,12 +12,12 @@ import pytest
 
 RUNS = 550
 _BLOCK = 50
-"""Worlds a test at the most: each has a time limit of its own."""
+"""Maximum worlds per test, because each test has a time limit."""
 _SEEDS_OF_A_NIGHT = 1_000_000
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options; the variables SIMULATION_SEED and SIMULATION_RUNS say the same where no option can."""
+    """Add the options. SIMULATION_SEED and SIMULATION_RUNS are the equivalent environment variables."""
     group = parser.getgroup("simulation")
     group.addoption("--seed", type=int, help="run only the simulation with this seed")
     group.addoption("--runs", type=int, help="run so many simulations")

@@ -1,4 +1,4 @@
-"""The laws of `tests/support/laws` hold wherever two features meet. tests/selection.py says which run plays what."""
+"""Check the laws of `tests/support/laws` for each pair of features. tests/selection.py selects the cases."""
 
 import inspect
 import pkgutil
@@ -57,7 +57,7 @@ def engine(learner_url):
 
 @pytest.fixture(scope="module")
 def called(engine):
-    """Play the examples, and return the public calls that they have made."""
+    """Run the examples, and return the public calls that they made."""
     calls = set()
 
     def record(kind, name):
@@ -78,7 +78,7 @@ def called(engine):
 
 
 def require_no_breach(breaches):
-    """Fail for the breaches that no limit names. `python -m tests.support.laws STORY` plays one again."""
+    """Fail on breaches that no known limit covers. `python -m tests.support.laws STORY` reruns one."""
     if report := "\n".join(str(breach) for breach in breaches if not find_limit(breach)):
         pytest.fail(report, pytrace=False)
 
@@ -93,7 +93,7 @@ def test_each_example_obeys_the_laws(engine, called, name):
     require_no_breach(breach for end in range(len(steps)) for breach in engine.outcomes[steps[: end + 1]].breaches)
 
 
-@pytest.mark.parametrize("state", STATES, ids=lambda state: state.replace("@", " "))  # xdist puts groups behind an @
+@pytest.mark.parametrize("state", STATES, ids=lambda state: state.replace("@", " "))  # xdist uses @ to mark groups
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_pairs_of_a_state(engine, setting, state):
     require_no_breach(engine.play(list_pairs([state], OPERATIONS, setting), replays_all=False))
@@ -106,7 +106,7 @@ def test_pairs_of_an_event(engine, setting, event):
 
 
 def test_recalled_statements_are_removed_with_their_messages(learner_url, exported_models, monkeypatch):
-    """With a real embedding model, what users have said about themselves also reaches unrelated requests."""
+    """With a real embedding model, users' statements about themselves are also recalled for unrelated requests."""
     monkeypatch.setenv("MNEMOLOG_MODELS", str(exported_models))
     engine = Engine(partial(FolderStore, learner_url, DEFAULT_MODEL))
     removals = ["ask to forget", "correct", "retire", "delete question", "erase word", "undo chat", "edit"]
@@ -156,7 +156,7 @@ def test_every_adapter_is_a_reader_and_every_reader_shows_something(engine, call
 
 
 def test_every_known_limit_still_occurs(engine):
-    """A limit must go with its cause, or it could hide a new fault."""
+    """An obsolete limit could hide a new fault."""
     breaches = engine.play(parse_story(limit.example) for limit in LIMITS)
     require_no_breach(breaches)
     assert not [limit.reason for limit in LIMITS if not any(map(limit.covers, breaches))]

@@ -1,4 +1,4 @@
-"""Hundreds of seeded worlds of crashes, duplicates, zombies, erasures and compaction on the real core.
+"""Simulate crashes, duplicates, zombies, erasures and compaction on the real core, in hundreds of seeded worlds.
 
 Each world is simulated once, and each test checks one invariant on the result. A failure prints its seed:
 
@@ -70,7 +70,7 @@ def assert_invariant(invariant: str, seeds: range) -> None:
 
 
 def test_guarantee_1_numbers_are_gapless_and_never_reused(seeds: range) -> None:
-    """Stream versions, a slot's ordinals, a session's sequence ids, a group's numbers; times rise within a stream."""
+    """Covers stream versions, slot ordinals, sequence ids and message numbers. Times must also increase."""
     assert_invariant("numbers", seeds)
 
 
@@ -140,7 +140,7 @@ def test_guarantee_7_an_erasure_covers_everything_before_its_request_and_nothing
 def test_guarantee_7_a_restored_backup_keeps_the_same_protections_as_the_original_log(
     seeds: range, tmp_path: Path
 ) -> None:
-    """Nothing erased is back and nothing else is lost; holds, undos, retirements and policies are as they were."""
+    """Erased data stays erased, and holds, undos, retirements and policies are preserved."""
 
     async def simulate(seed: int) -> None:
         world = RestoringWorld(seed)

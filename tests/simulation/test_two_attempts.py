@@ -1,7 +1,7 @@
-"""Two attempts at one turn, in every order: each tool acts once, one attempt answers, and it shows what is stored.
+"""Run two attempts at one turn in every order. Each tool acts once, and only the stored answer is shown.
 
-Only one attempt runs at a time. They change places either before each request, or within each request, between the
-server's read and its write. No clock is involved.
+Only one attempt runs at a time. They switch either before each request, or within each request, between the server's
+read and its write. No clock is involved.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ SCENARIOS = {
 
 
 class Schedule:
-    """Runs functions in threads, one at a time. It follows a `path` of choices, and then takes each first option."""
+    """Runs threads one at a time, following a `path` of choices and then always the first option."""
 
     def __init__(self, path):
         self.path = path
@@ -75,7 +75,7 @@ class Schedule:
             self._gates[name].acquire()
             try:
                 outcomes[name] = function(name)
-            except (Crash, Exception) as error:  # noqa: BLE001 -- the test judges it
+            except (Crash, Exception) as error:  # noqa: BLE001 -- the test checks it
                 outcomes[name] = error
             self._paused.release()
 
@@ -134,7 +134,7 @@ class Shop:
         return "".join(turn.stream(ask_model, {"refund": self.refund, "mail": self.mail}))
 
     def is_ready(self, name):
-        """The first attempt begins first, and nobody can approve a call before its tool has asked."""
+        """The first attempt starts first, and a call can be approved only after it is requested."""
         return name == "first" or bool(self.schedule.choices and (self.key or not self.scenario.approval))
 
     def play(self):

@@ -1,4 +1,4 @@
-"""Over a year of chat, no prompt has what was taken back, an uncorrected old statement, or a line twice.
+"""Over a year of chat, no prompt contains withdrawn text, an uncorrected old statement or a duplicate line.
 
 Innocent answers survive every undo and erasure.
 """
@@ -13,7 +13,7 @@ from tests.support.simulation.year import Year
 
 pytestmark = pytest.mark.simulation
 DAYS = int(os.environ.get("SIMULATION_DAYS", "100"))
-"""On how many days of the longer year the person chats. Each costs about a second."""
+"""The number of chat days in the long run. Each takes about a second."""
 
 
 @pytest.mark.parametrize(("seed", "days"), [(0, 16), pytest.param(3, DAYS, marks=pytest.mark.slow)])
