@@ -13,7 +13,7 @@ _seeds = count()
 
 
 def make_sentence():
-    """Return a sentence whose words are in no other."""
+    """Return a sentence with unique made-up words."""
     draws = random.Random(next(_seeds))
     return "The {} of the {} is near the {}.".format(*("".join(draws.choices(_SYLLABLES, k=4)) for _ in range(3)))
 
@@ -122,7 +122,7 @@ def make_transcript(number, turns):
 
 
 def write_echo_sources(folder):
-    """Make the repositories that the benchmark of echoes reads, each with the least that it samples from."""
+    """Create the smallest repositories that the echo benchmark can sample from."""
     articles = {"data": [_make_article() for _ in range(8)]}
     chat = [{"role": role, "content": make_sentence()} for role in ("user", "assistant") * 120]
     stated = make_sentence()

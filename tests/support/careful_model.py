@@ -53,7 +53,7 @@ class CarefulModel:
         return "none"
 
     def read(self, lines):
-        """Believe any line. For one of the assistant, name the person's reply."""
+        """Trust every line. Attribute an assistant's line to the user's reply."""
         for line in (line for line in lines if not line.get("earlier")):
             for note in (note for part, note in self.notes.items() if part in line["text"]):
                 text, kind = (note, "fact") if isinstance(note, str) else note
@@ -61,7 +61,7 @@ class CarefulModel:
 
 
 def say(person, name, *texts, learn=True, created=None):
-    """Add turns, of which the person has the first, and return what is learned from them."""
+    """Add alternating messages, starting with the user, and return what is learned."""
     chat = person.conversation(name)
     for nth, text in enumerate(texts):
         chat.add("assistant" if nth % 2 else "user", text, created=created)

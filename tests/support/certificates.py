@@ -1,4 +1,4 @@
-"""Certificates of the tests' own: an authority, what it vouches for, and one whom nobody trusts."""
+"""Test certificates: an authority, the certificates it issues, and an untrusted one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _DAY = dt.timedelta(days=1)
 
 @dataclass(frozen=True)
 class Pair:
-    """A certificate and its key, in PEM: in two files, and in one."""
+    """A PEM certificate and key, as separate files and combined."""
 
     certificate: Path
     key: Path
@@ -25,10 +25,9 @@ class Pair:
 
 
 class Authority:
-    """Issues certificates into a folder; `ca` is its own."""
+    """Issues certificates into a folder. `ca` is its own certificate."""
 
     def __init__(self, folder: Path, name: str = "tests") -> None:
-        """Make its key and certificate."""
         self._folder = folder
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"authority of {name}")])
@@ -39,7 +38,7 @@ class Authority:
     def server(self, name: str = "server") -> Pair:
         """Issue the certificate of a server on this machine."""
         names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
-        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]  # a broker is a client of itself
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]  # a broker also connects to itself
         return self._issue(name, [(x509.SubjectAlternativeName(names), False), (x509.ExtendedKeyUsage(usages), False)])
 
     def client(self, name: str = "client") -> Pair:

@@ -1,4 +1,4 @@
-"""What tests of the command line share: what a command left behind, and what lies in its folder."""
+"""Helpers for command line tests: a command's result, and the contents of its folder."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 
 class Said(NamedTuple):
-    """What a command left behind."""
+    """A command's exit code and output."""
 
     code: int
     out: str
@@ -33,7 +33,7 @@ Run = Callable[..., Said]
 
 
 def made(said: Said) -> dict[str, Any]:
-    """Return the JSON that a command printed; it may also have said that its folder or its tenant is new."""
+    """Return the JSON that a command printed, allowing notices about a new folder or tenant."""
     assert said.code == 0
     assert said.err == "" or "is a new data folder" in said.err or "a second tenant" in said.err
     value = json.loads(said.out)
@@ -62,7 +62,7 @@ def bring(data: Path, command: Command) -> None:
 
 
 def cut_short(data: Path) -> None:
-    """Have what was brought decided and shown by a server that is killed before its eraser proposes anything."""
+    """Decide and project pending commands, like a server that is killed before its eraser runs."""
 
     async def decide() -> None:
         folder = FolderFiles(data)

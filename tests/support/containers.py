@@ -1,8 +1,8 @@
-"""Servers in containers, where a Docker engine answers and has or gets the images: the second choice of the tests.
+"""Servers in Docker containers, the tests' second choice.
 
-The first is a server named in the environment, the last one started from this machine's own programs. For Kafka, a
-local broker comes before a container.
-With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), a server that cannot be had is a failure, never a skip.
+The first is a server named in the environment, the last a locally installed one. For Kafka, a local broker comes before
+a container. With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), a server that is unavailable is a failure,
+never a skip.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _START_SECONDS = 60
 
 
 class NotHad(Exception):
-    """There is no container; the text says why."""
+    """No container is available. The message gives the reason."""
 
 
 def require_images() -> None:
-    """End the run unless an engine answers and has all images."""
+    """Abort the run unless Docker is available with all images."""
     try:
         for image in (KAFKA_IMAGE, REDIS_IMAGE, QDRANT_IMAGE):
             _image(image)
@@ -47,7 +47,7 @@ def require_images() -> None:
 
 
 def skip_or_fail(reason: str) -> NoReturn:
-    """End a test whose server cannot be had."""
+    """Skip or fail a test whose server is unavailable."""
     if REQUIRED:
         pytest.fail(reason)
     pytest.skip(reason)
@@ -55,7 +55,7 @@ def skip_or_fail(reason: str) -> NoReturn:
 
 @cache
 def _engine() -> None:
-    """See that an engine answers. Raises NotHad."""
+    """Check that Docker responds. Raises NotHad."""
     try:
         client = docker.from_env(timeout=_ENGINE_SECONDS)
         with contextlib.closing(client):
@@ -66,7 +66,7 @@ def _engine() -> None:
 
 
 def _image(name: str) -> None:
-    """See that an image is there, or fetch it. Raises NotHad."""
+    """Pull an image if it is missing. Raises NotHad."""
     _engine()
     try:
         with contextlib.closing(docker.from_env(timeout=_PULL_SECONDS)) as client:
@@ -78,13 +78,13 @@ def _image(name: str) -> None:
 
 
 def kafka(settings: Mapping[str, str]) -> tuple[str, Callable[[], None]]:
-    """Return the servers of one broker (KRaft) in a container, and what stops it. Raises NotHad."""
+    """Start one KRaft broker in a container. Return its address and a stop function. Raises NotHad."""
     _image(KAFKA_IMAGE)
     port = free_port()
     ours = {
         "node.id": "1",
         "process.roles": "broker,controller",
-        # The broker's own address differs inside: its transactions go to itself, where our port is not.
+        # The broker connects to itself for transactions, and our mapped port is unavailable inside the container.
         "listeners": "PLAINTEXT://:9092,BROKER://:9094,CONTROLLER://:9093",
         "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port},BROKER://localhost:9094",
         "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
@@ -106,7 +106,7 @@ def kafka(settings: Mapping[str, str]) -> tuple[str, Callable[[], None]]:
 
 @cache
 def redis() -> str:
-    """Return the URL of a Redis in a container, which goes with the run. Raises NotHad."""
+    """Return the URL of a Redis container that lasts for the run. Raises NotHad."""
     _image(REDIS_IMAGE)
     container = DockerContainer(REDIS_IMAGE).with_exposed_ports(6379)
     _started(container, "Ready to accept connections")
@@ -116,7 +116,7 @@ def redis() -> str:
 
 @cache
 def qdrant() -> str:
-    """Return the URL of a Qdrant in a container, which goes with the run. Raises NotHad."""
+    """Return the URL of a Qdrant container that lasts for the run. Raises NotHad."""
     url, container = start_qdrant()
     atexit.register(container.stop)
     return url

@@ -1,4 +1,4 @@
-"""Paths and answers of the routes for DataRobot's SDKs."""
+"""Paths and responses of the DataRobot routes."""
 
 from __future__ import annotations
 
@@ -23,5 +23,4 @@ def session_of(server: Server) -> str:
 
 
 def detail(response: Any) -> Any:
-    """Return what went wrong."""
     return response.json()["detail"]

@@ -1,4 +1,4 @@
-"""A relay that puts Redis at a distance, and counts the round trips that its clients wait for."""
+"""A relay that adds latency to Redis, and counts the round trips that clients wait for."""
 
 import socket
 import socketserver
@@ -61,7 +61,7 @@ class _Connection(socketserver.BaseRequestHandler):
 
 @contextmanager
 def open_distant_redis(redis_url, delay_seconds=0.001):
-    """Yield a running relay before a Redis."""
+    """Yield a running relay in front of a Redis."""
     with DistantRedis(redis_url, delay_seconds) as relay:
         threading.Thread(target=relay.serve_forever, args=[0.05], daemon=True).start()
         try:

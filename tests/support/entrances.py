@@ -1,4 +1,4 @@
-"""The ways in for a CloudEvent. `send` returns once reads show the events, with the errors and warnings as text."""
+"""The entry points for a CloudEvent. `send` waits until events are readable, and returns errors and warnings."""
 
 import json
 from contextlib import closing
@@ -26,7 +26,7 @@ def encode_structured(event):
 
 
 class Entrance:
-    """`binding` is the protocol binding of CloudEvents whose messages it takes."""
+    """`binding` is the CloudEvents protocol binding that it accepts."""
 
     binding = "http"
 

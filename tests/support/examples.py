@@ -39,7 +39,7 @@ def find_block(page, text, language="sh"):
 
 
 def fill_in(program, values):
-    """Put a test's addresses and credentials in place of a page's."""
+    """Replace a page's addresses and credentials with the test's."""
     for printed, real in values.items():
         assert printed in program
         program = program.replace(printed, real)
@@ -48,12 +48,12 @@ def fill_in(program, values):
 
 def run_program(program, **names):
     """Run a page's program in this process; return its variables."""
-    exec(program, names)  # noqa: S102 -- the manual's own
+    exec(program, names)  # noqa: S102 -- the manual's own code
     return names
 
 
 def matches(shown, printed):
-    """Tell whether a page shows this output. An id or the day of writing may differ, and "…" stands for anything."""
+    """Return whether a page shows this output. Ids and dates may differ, and "…" matches anything."""
     parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
     pattern = ".*".join(map(re.escape, parts))
     # A count that the page leaves out may be 1, so "… usage records" also matches "1 usage record".

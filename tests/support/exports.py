@@ -11,6 +11,6 @@ async def read_export(store, user, partitions=1):
     try:
         streamed = await services.people.export(make_context(), PersonRef(user=user))
     except ServiceError as error:
-        assert error.reason == "not-found"  # noqa: PT017 -- This is no test.
+        assert error.reason == "not-found"  # noqa: PT017 -- this is a helper, not a test
         return {}
     return (await streamed.parse()).model_dump(exclude={"similar"})

@@ -1,4 +1,4 @@
-"""Put commands into a closed folder, and look for what is in it."""
+"""Put commands into a closed folder, and inspect its contents."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tests.support.files import find_files
 
 
 def decided(run: Run) -> None:
-    """Have everything in the folder decided."""
+    """Decide all pending commands in the folder."""
     assert run("clients", "create", "--tenant", "other").code == 0
 
 
 def of(data: Path, kind: str) -> list[FactRecord]:
-    """Return the first fact of each stream of a kind, messages each by themselves."""
+    """Return the first fact of each stream of a kind, or of each individual message."""
     found: dict[tuple[str, str], FactRecord] = {}
     for record in facts(data):
         if record.value is not None and record.headers.get("stream") and kind_of(record.headers["stream"]) == kind:
@@ -27,7 +27,7 @@ def of(data: Path, kind: str) -> list[FactRecord]:
 
 
 def ids(data: Path, kind: str) -> list[str]:
-    """Return the ids of what there is of a kind."""
+    """Return the ids of all items of a kind."""
     return [record.headers["ce_subject"].rpartition("/")[2] for record in of(data, kind)]
 
 

@@ -1,4 +1,4 @@
-"""Random histories on a log of several partitions: what random clients said, as the real sequencers decided it."""
+"""Random histories on a partitioned log, decided by the real sequencers."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from tests.support.simulation.clients import Clients
 
 
 class Told:
-    """A log that goes on for as long as it is asked to."""
+    """A log that grows on demand."""
 
     def __init__(self, seed: int, partitions: int = 4) -> None:
-        """Start with an empty log, whose offsets have holes behind transactions."""
+        """Start with an empty log, which has offset gaps after transactions."""
         self.dice = random.Random(seed)
         clock = count(NOON, 1_000)
         self.log = MemoryLog(lambda: next(clock), partitions=partitions, marker=lambda: self.dice.choice((0, 1, 3)))
@@ -29,7 +29,7 @@ class Told:
         self._nodes: list[SequencerLoop] = []
 
     async def more(self, rounds: int) -> Told:
-        """Let the clients speak so many times, each time decided at once."""
+        """Run more rounds of random commands, deciding each immediately."""
         if not self._nodes:
             for partition in range(self.partitions):
                 node = SequencerLoop(self.log, lambda: MemorySnapshot(KEY), Rules(), partition, self.partitions)

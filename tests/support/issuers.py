@@ -1,7 +1,7 @@
-"""An OIDC issuer of the tests' own: a real HTTP server that describes itself, shows its keys, and counts who asks.
+"""A test OIDC issuer: a real HTTP server that serves discovery and keys, and records requests.
 
-People sign in at `/authorize` with one click, and the client gets their tokens at `/token`, once for each code. Clients
-can register themselves at `/register`, for the scopes in `OPEN` alone; a token is for us only with the scope `memory`.
+Users sign in at `/authorize` with one click, and the client redeems each code once at `/token`. Clients can register at
+`/register`, but only for the scopes in `OPEN`. A token is valid for us only with the scope `memory`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _KEYS = itertools.cycle(rsa.generate_private_key(65_537, 2_048) for _ in range(4
 
 
 class Issuer:
-    """Signs tokens; `keys` are those that it shows, by id."""
+    """Signs tokens. `keys` holds its published keys by id."""
 
     def __init__(self, url: str) -> None:
         """Start with one RSA key."""
@@ -42,7 +42,7 @@ class Issuer:
         self.answers: dict[str, bytes] = {}
         self.methods = ["client_secret_basic", "client_secret_post"]
         self.codes: dict[str, dict[str, str]] = {}
-        """What was asked for with each code that nobody has used yet."""
+        """The authorization request of each unused code."""
         self.registered: dict[str, frozenset[str]] = {}
         """Clients without a secret, and the scopes that they may ask for."""
         self.missing = False
@@ -57,7 +57,7 @@ class Issuer:
     def token(
         self, *, key: str = "first", by: Any = None, algorithm: str = "RS256", kid: str | None = None, **claims: Any
     ) -> str:
-        """Return a token of tenant `acme` and subject `ann`, with other claims; None takes one out."""
+        """Return a token for tenant `acme` and subject `ann`, with claim overrides. None removes a claim."""
         whole = {
             "iss": self.url,
             "aud": AUDIENCE,
@@ -76,7 +76,7 @@ class Issuer:
         return {"keys": [{**_public(key), "kid": name, "use": "sig"} for name, key in self.keys.items()]}
 
     def answer(self, path: str) -> bytes:
-        """Return what stands at a path."""
+        """Return the response body for a path."""
         self.asked.append(path)
         if path in self.answers:
             return self.answers[path]
@@ -102,7 +102,7 @@ class Issuer:
         return json.dumps(self.shown()).encode()
 
     def back(self, asked: str, **answer: str) -> str:
-        """Return where a browser goes from `/authorize`: to the client with a new code, or with another answer."""
+        """Return the redirect from `/authorize`, with a new code or another response."""
         given = {name: values[0] for name, values in parse_qs(urlsplit(asked).query).items()}
         assert given["response_type"] == "code"
         if given["client_id"] in self.registered:
@@ -126,7 +126,7 @@ class Issuer:
         return 201, {**wanted, "client_id": name, "token_endpoint_auth_method": "none"}
 
     def redeem(self, form: Mapping[str, str], authorization: str | None) -> tuple[int, dict[str, str]]:
-        """Return status and body for a code: tokens for the client who asked for it, once."""
+        """Redeem a code once, for the client that requested it. Return the status and body."""
         named = "s%2Bcret%2F%3D%26"
         basic = f"Basic {base64.b64encode(f'{CLIENT}:{named}'.encode()).decode()}"
         posted = (form.get("client_id"), form.get("client_secret")) == (CLIENT, SECRET)
@@ -185,7 +185,7 @@ def _public(key: PrivateKey) -> dict[str, Any]:
 
 @contextmanager
 def issuing(host: str = "127.0.0.1") -> Iterator[Issuer]:
-    """Serve an issuer on this machine until the end; browsers take `localhost` for another site."""
+    """Run a local issuer. Browsers treat `localhost` as a different site."""
 
     def answer(request: WebRequest) -> None:
         issuer.serve(request)

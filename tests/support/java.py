@@ -1,4 +1,4 @@
-"""Java for brokers that live for minutes."""
+"""Java options for short-lived brokers."""
 
 from deploy.stack.kafka import JAVA_OPTIONS
 

@@ -1,4 +1,4 @@
-"""A random person's life, and their export without what an import may change."""
+"""Random activity for one user, and a comparison of exports that ignores what imports may change."""
 
 import json
 import re
@@ -127,7 +127,7 @@ class Life:
 
 
 def assert_same(export, expected):
-    """Compare two exports, ids, the person's name and times of storing aside."""
+    """Compare two exports, ignoring ids, the user's name and storage times."""
     ours, theirs = (json.dumps(_normalize(one), indent=1).splitlines() for one in (export, expected))
     difference = "\n".join(unified_diff(theirs, ours, n=12, lineterm=""))
     assert not difference, difference

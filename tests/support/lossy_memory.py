@@ -1,4 +1,4 @@
-"""A memory whose answers get lost after the work was done, as behind a proxy that restarts."""
+"""A memory whose responses are lost after the work is done, as behind a restarting proxy."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""What `Memory` does, told once: each place that a memory can be in runs the same stories."""
+"""Shared tests of `Memory`, run against every kind of backend."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.waiting import until
 
 
 class Waited:
-    """An `AsyncMemory`, or what it makes, as if it were the synchronous one: each call runs on a loop elsewhere."""
+    """A synchronous wrapper for an `AsyncMemory` and its results, which runs each call on another thread's loop."""
 
     def __init__(self, inner: Any, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.inner = inner
@@ -36,11 +36,10 @@ def opened(kind: str, *where: Any, **how: Any) -> Any:
 
 
 class Remembers:
-    """The stories; a subclass has the fixture `memory`."""
+    """The shared tests. Subclasses provide the `memory` fixture."""
 
     @pytest.fixture
     def user(self) -> str:
-        """Return a person about whom nothing is known yet."""
         return f"ann-{uuid.uuid4().hex[:12]}"
 
     def test_a_turn_recalls_and_records_what_it_was_given(self, memory: Any, user: str) -> None:
@@ -65,7 +64,6 @@ class Remembers:
             talk.add("assistant", "A pony.", given=context.text)
 
     def test_guarantee_5_an_added_memory_is_found_by_id_list_and_search(self, memory: Any, user: str) -> None:
-        """By its id, in the list, by its words; with all that was said, and when."""
         before = datetime.now(UTC) - timedelta(minutes=1)
         entry = memory.add("Ann prefers dark mode.", user=user, metadata={"topic": "ui", "b": [1, None]})
         assert (entry.text, entry.user, entry.agent, entry.key) == ("Ann prefers dark mode.", user, "assistant", None)
@@ -81,7 +79,7 @@ class Remembers:
         assert not memory.search("dark mode", user="somebody else")
 
     def test_adding_under_a_key_replaces_its_memory(self, memory: Any, user: str) -> None:
-        """Adding under a key replaces what is there; its history has both, and deletion frees it."""
+        """The history keeps both versions, and deletion frees the key."""
         first = memory.add("eats everything", user=user, key="diet", metadata={"sure": False})
         second = memory.add("is vegetarian", user=user, key="diet")
         assert (second.id, second.key, second.version, second.metadata) == (first.id, "diet", 2, {})
@@ -96,7 +94,6 @@ class Remembers:
         assert memory.add("is vegan", user=user, key="diet", expected=0).version == 1
 
     def test_guarantee_4_a_lost_update_is_refused(self, memory: Any, user: str) -> None:
-        """Who has not seen the last version changes nothing, and is told whose memory stands in the way."""
         entry = memory.add("a", user=user, key="k", expected=0)
         memory.update(entry.id, text="b", expected=1)
         with pytest.raises(Conflict, match="version 2") as refused:
@@ -107,7 +104,6 @@ class Remembers:
         assert memory.get(entry.id).text == "b"
 
     def test_an_update_changes_only_the_given_fields(self, memory: Any, user: str) -> None:
-        """Text and metadata each on its own; nothing to change is a mistake."""
         entry = memory.add("a", user=user, metadata={"x": 1})
         assert memory.update(entry.id, text="b").metadata == {"x": 1}
         changed = memory.update(entry.id, metadata={"y": 2})
@@ -116,7 +112,6 @@ class Remembers:
             memory.update(entry.id)
 
     def test_guarantee_7_a_deleted_memory_is_gone_from_every_read(self, memory: Any, user: str) -> None:
-        """From every way to it."""
         entry = memory.add("a secret", user=user)
         memory.delete(entry.id)
         for ask in (memory.get, memory.delete, memory.history, lambda which: memory.update(which, text="x")):
@@ -125,7 +120,7 @@ class Remembers:
         assert (memory.list(user=user), memory.search("secret", user=user)) == ([], [])
 
     def test_pages_follow_one_another(self, memory: Any, user: str) -> None:
-        """In the order in which things were added, nothing twice, also when more is added meanwhile."""
+        """Pages follow insertion order without duplicates, even during additions."""
         texts = [f"fact {n}" for n in range(7)]
         for text in texts:
             memory.add(text, user=user, agent="a" if text < "fact 4" else "b")

@@ -1,4 +1,4 @@
-"""A data folder that is written to while an audit looks at it."""
+"""A data folder that is written to during an audit."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Folder:
         self.said = 0
 
     async def say(self, *commands: Command) -> list[str]:
-        """Have commands decided and projected; return the subjects of what came of them."""
+        """Decide and project commands, and return the subjects of their facts."""
         for command in commands:
             self.said += 1
             name = f"command-{self.said}"
@@ -48,7 +48,7 @@ class Folder:
 
 
 class Busy:
-    """A log on which something happens between two looks of an audit at it."""
+    """A log that changes between an audit's reads."""
 
     def __init__(self, folder: Folder, happens: Sequence[Sequence[Command]]) -> None:
         self._folder = folder
@@ -60,19 +60,17 @@ class Busy:
             await self._folder.say(*self._happens.pop(0))
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return facts."""
         return await self.log.facts(partition, start, limit)
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
-        """Return commands, after something has happened."""
+        """Run the next interference, then return commands."""
         await self._meanwhile()
         return await self.log.commands(partition, start, limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
-        """Return the bounds, after something has happened."""
+        """Run the next interference, then return the bounds."""
         await self._meanwhile()
         return await self.log.bounds(partition)
 
     async def end(self, partition: int) -> int:
-        """Return the end."""
         return await self.log.end(partition)

@@ -1,4 +1,4 @@
-"""The audit's routes on a log with a past."""
+"""The audit routes on a populated log."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def served(line: Pipeline, *, roles: tuple[str, ...] = ("auditor",), tenant: str
 
 
 def audits_of(line: Pipeline) -> LogAudits:
-    """Return the port over a log."""
+    """Return the audit port for a log."""
 
     @asynccontextmanager
     async def opened() -> AsyncIterator[Facts]:
@@ -34,7 +34,7 @@ def audits_of(line: Pipeline) -> LogAudits:
 
 
 def got(server: Server, path: str, **asked: str) -> Any:
-    """Return the answer to a question, which must be one."""
+    """GET an audit route, and return the JSON of its 200 response."""
     answer = server.sap("GET", f"/audit/{path}", params=asked)
     assert answer.status_code == 200, answer.text
     return answer.json()

@@ -1,4 +1,4 @@
-"""A database with a past: what random clients said, decided and projected, erasures and refusals included."""
+"""A database with a random history, including erasures and rejections."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from tests.support.simulation.clients import Clients
 
 
 def make(path: Path, seed: int, rounds: int, before: Callable[[int], None] = lambda _: None) -> None:
-    """Fill a new database: each round clients speak, all is decided, the eraser proposes, and facts are projected."""
+    """Fill a new database with rounds of random commands, erasures and projection."""
     asyncio.run(_made(path, seed, rounds, before))
 
 
@@ -78,7 +78,7 @@ def _in_memory() -> State:
 def verify(
     path: Path, heads: Sequence[SlotHead] = (), state: Callable[[], State] = _in_memory, shares: int = 0
 ) -> tuple[PartitionReport, FoldedViews]:
-    """Verify a database, its views too; in so many shares, if any, as processes would that know nothing of another."""
+    """Verify a database and its views, optionally split into independent shares."""
     return asyncio.run(_verified(path, heads, state, shares))
 
 
@@ -96,14 +96,13 @@ async def _verified(
 
 @dataclass
 class _Apart:
-    """Port `ParallelVerifier` in this process."""
+    """An in-process `ParallelVerifier`."""
 
     log: Log
     check: Check
     count: int
 
     async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
-        """Walk."""
         return await walk_chains(self.log, partition, replace(self.check, heads=heads))
 
     async def rederive_facts(self, partition: int, to: ChainSummary) -> list[tuple[DerivationCounts, Differences]]:

@@ -1,4 +1,4 @@
-"""Single changes to what an operator of a data folder can reach: the log and the views. Each says what it did."""
+"""Ways to tamper with a data folder's log and views. Each function returns a description of its change."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def flip_value(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def flip_header(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Change one character of a fact's header; a traceparent is nobody's claim."""
+    """Change one character of a fact's header, except the unprotected traceparent."""
     at, key, _, text, _ = dice.choice(_facts(database))
     headers = json.loads(text)
     name = dice.choice([name for name in headers if headers[name] and name != "traceparent"])
@@ -58,7 +58,7 @@ def drop_behind_a_null_record(database: sqlite3.Connection, dice: random.Random)
 
 
 def swap_facts(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Let two facts change places."""
+    """Swap two facts."""
     (one, *first), (other, *second) = dice.sample(_facts(database), 2)
     sql = 'UPDATE facts SET key = ?, stream = ?, headers = ?, value = ? WHERE "offset" = ?'
     database.execute(sql, (*second, one))
@@ -67,14 +67,14 @@ def swap_facts(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def double_fact(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Write a fact once more at the end."""
+    """Append a duplicate of a fact."""
     _, *row = dice.choice(_facts(database))
     database.execute("INSERT INTO facts (key, stream, headers, value) VALUES (?, ?, ?, ?)", row)
     return f"{row[0]} twice"
 
 
 def truncate(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Cut the end of the log off, some facts at least."""
+    """Truncate the log by at least one fact."""
     at = dice.choice(_facts(database)[-20:])[0]
     database.execute('DELETE FROM facts WHERE "offset" >= ?', (at,))
     return f"from {at} on"
@@ -88,7 +88,7 @@ def remove_stream(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def rewrite_the_end(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Change the last fact of a stream, its link and chain made anew as a sequencer would."""
+    """Change a stream's last fact, and recompute its link and chain as a sequencer would."""
     last = {row[2]: row for row in _facts(database)}
     at, key, stream, text, value = dice.choice(list(last.values()))
     headers = json.loads(text)
@@ -121,21 +121,21 @@ def edit_row(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def drop_row(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Remove a row, and leave its places."""
+    """Remove a row, but keep its index entries."""
     identifier, key = dice.choice(database.execute("SELECT id, key FROM view_rows").fetchall())
     database.execute("DELETE FROM view_rows WHERE id = ?", (identifier,))
     return f"without row {key}"
 
 
 def add_row(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Put a row that nobody wrote."""
+    """Insert a row that no fact explains."""
     key = f"acme/memory/{dice.getrandbits(64):x}"
     database.execute("INSERT INTO view_rows (key, fields) VALUES (?, '{}')", (key,))
     return f"row {key}"
 
 
 def edit_place(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Give a place another score, or take it out."""
+    """Change an index entry's score, or remove the entry."""
     sql = 'SELECT "row", family, score FROM view_places'
     row, family, score = dice.choice(database.execute(sql).fetchall())
     if dice.random() < 0.5:
@@ -147,7 +147,7 @@ def edit_place(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def edit_size(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Let an index say another size."""
+    """Change an index's stored size."""
     (identifier,) = dice.choice(database.execute("SELECT id FROM view_indexes").fetchall())
     database.execute("UPDATE view_indexes SET size = size + 1 WHERE id = ?", (identifier,))
     return f"size of index {identifier}"

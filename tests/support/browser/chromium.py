@@ -1,4 +1,4 @@
-"""A real Chromium, steered over a pipe with its DevTools protocol: no driver, no port, no package.
+"""A real Chromium, controlled through the DevTools protocol over a pipe.
 
 `MNEMOLOG_TEST_CHROMIUM` may name the program; else it is looked for on the PATH. Every wait is for a condition.
 """
@@ -26,7 +26,7 @@ _QUIET = ("--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run",
 _QUIET += ("--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions")
 _QUIET += ("--disable-dev-shm-usage", "--mute-audio", "--hide-scrollbars", "--force-color-profile=srgb")
 _ALONE = ("--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.0.0.1 , EXCLUDE localhost",)
-"""It reaches nobody but this machine, whatever a page says."""
+"""Restricts the browser to this machine."""
 _TIMEOUT = 15.0
 _ASKED = "Network.requestWillBeSent"
 _PAUSE = 0.03
@@ -45,13 +45,12 @@ class Chromium:
     """One browser with a profile of its own."""
 
     def __init__(self, profile: Path) -> None:
-        """Start it."""
-        root = ["--no-sandbox"] if os.geteuid() == 0 else []  # it does not start as root with it
+        root = ["--no-sandbox"] if os.geteuid() == 0 else []  # the sandbox does not work as root
         path = program()
         to_read, writes = os.pipe()
         reads, to_write = os.pipe()
         ours = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in range(3)]
-        # It reads at 3 and writes at 4. The pipe's ends may have these very numbers, so they are moved away first.
+        # Chromium reads descriptor 3 and writes 4. The pipes may already have these numbers, so move them first.
         free = max(to_read, to_write, 4) + 1
         theirs = [(to_read, free), (to_write, free + 1), (free, 3), (free + 1, 4)]
         moves = [(os.POSIX_SPAWN_DUP2, one, other) for one, other in theirs]
@@ -74,7 +73,7 @@ class Chromium:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End the browser and what it has started."""
+        """Stop the browser and its child processes."""
         os.killpg(self._pid, signal.SIGTERM)
         deadline = time.monotonic() + 5
         while os.waitpid(self._pid, os.WNOHANG) == (0, 0):
@@ -86,7 +85,7 @@ class Chromium:
         self._in.close()
 
     def ask(self, method: str, session: str | None = None, /, **parameters: Any) -> dict[str, Any]:
-        """Ask the browser, or one of its tabs. Raises AssertionError with its words where it refuses."""
+        """Send a DevTools command to the browser or a tab. Raises AssertionError if it fails."""
         number = next(self._numbers)
         said = {"id": number, "method": method, "params": parameters, **({"sessionId": session} if session else {})}
         self._out.write(json.dumps(said).encode() + b"\0")
@@ -138,15 +137,13 @@ KEYS: Mapping[str, tuple[str, int]] = {
 
 
 class Tab:
-    """One page, as a person uses it: it is looked at, clicked and typed into."""
+    """One page, which tests read, click and type into like a user."""
 
     def __init__(self, browser: Chromium, session: str) -> None:
-        """Take the browser and the tab's own session with it."""
         self._browser, self._session = browser, session
         self.events: list[tuple[str, dict[str, Any]]] = []
 
     def ask(self, method: str, **parameters: Any) -> dict[str, Any]:
-        """Ask the tab."""
         return self._browser.ask(method, self._session, **parameters)
 
     def size(self, width: int, height: int) -> None:
@@ -154,22 +151,21 @@ class Tab:
         self.ask("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
 
     def media(self, **features: str) -> None:
-        """Prefer something: `prefers_color_scheme="dark"`, `forced_colors="active"`."""
+        """Emulate media features, such as `prefers_color_scheme="dark"`."""
         named = [{"name": name.replace("_", "-"), "value": value} for name, value in features.items()]
         self.ask("Emulation.setEmulatedMedia", features=named)
 
     def go(self, url: str) -> None:
-        """Open an address."""
         self.ask("Page.navigate", url=url)
 
     def eval(self, script: str) -> Any:
-        """Return what an expression gives in the page, as JSON; a promise is waited for."""
+        """Evaluate an expression in the page, awaiting promises, and return its JSON value."""
         found = self.ask("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
         assert "exceptionDetails" not in found, found["exceptionDetails"]
         return found["result"].get("value")
 
     def until(self, script: str, seconds: float = _TIMEOUT) -> Any:
-        """Wait until an expression gives something true, and return it; a page that is being left counts as not yet."""
+        """Wait until an expression is truthy, and return it. Errors during navigation are retried."""
         plain = f"Promise.resolve({script}).then((found) => (found instanceof Node ? true : found))"
 
         def evaluate() -> Any:
@@ -181,15 +177,15 @@ class Tab:
         return until(evaluate, _PAUSE, timeout=seconds, explain=lambda: f"never so: {script}\n{self.text()}")
 
     def text(self) -> str:
-        """Return what can be read in the page."""
+        """Return the page's visible text."""
         return str(self.eval("document.body?.innerText ?? ''"))
 
     def see(self, text: str, seconds: float = _TIMEOUT) -> None:
-        """Wait until a text can be read."""
+        """Wait until a text is visible."""
         self.until(f"document.body?.innerText.includes({json.dumps(text)})", seconds)
 
     def click(self, text: str, kind: str = "a, button, summary, [role=row], [role=option], li") -> None:
-        """Click the smallest thing of a kind with this text, by its place on the screen."""
+        """Click the smallest matching element that contains this text."""
         found = f"[...document.querySelectorAll({json.dumps(kind)})]"
         usable = "one.checkVisibility() && !one.disabled && !one.closest('[inert]')"
         fits = f"{usable} && one.innerText.includes({json.dumps(text)})"
@@ -197,7 +193,7 @@ class Tab:
         self.press_on(f"{found}.filter((one) => {fits}).{shortest}")
 
     def press_on(self, element: str) -> None:
-        """Press the mouse in the middle of what an expression names."""
+        """Click the centre of the element that an expression returns."""
         place = (
             f"(() => {{ const one = {element}; if (!one) return null; one.scrollIntoView({{ block: 'nearest' }});"
             " const at = one.getBoundingClientRect();"
@@ -216,19 +212,19 @@ class Tab:
             self.ask("Input.dispatchKeyEvent", type="keyUp", **said)
 
     def write(self, text: str) -> None:
-        """Type a text where the focus is."""
+        """Type a text into the focused element."""
         self.ask("Input.insertText", text=text)
 
     def picture(self, path: Path) -> None:
-        """Keep what is seen."""
+        """Save a screenshot."""
         path.write_bytes(base64.b64decode(self.ask("Page.captureScreenshot", format="png")["data"]))
 
     def asked(self) -> list[str]:
-        """Return the addresses that the page has asked for."""
+        """Return the URLs that the page has requested."""
         return [said["request"]["url"] for name, said in self.events if name == _ASKED]
 
     def until_answered(self, beginning: str, count: int) -> list[int]:
-        """Wait for so many answers from addresses that begin like this; return the statuses, hidden ones too."""
+        """Wait for `count` responses from URLs with this prefix. Return their statuses, including blocked ones."""
 
         def list_statuses() -> list[int]:
             events = list(self.events)
@@ -239,7 +235,7 @@ class Tab:
         return until(list_statuses, _PAUSE, accept=lambda found: len(found) >= count, timeout=_TIMEOUT)
 
     def troubles(self) -> list[str]:
-        """Return what went wrong in the page: violations of its policy, errors of scripts."""
+        """Return the page's policy violations and script errors."""
         logged = [said["entry"]["text"] for name, said in self.events if name == "Log.entryAdded"]
         raised = [str(said["exceptionDetails"]) for name, said in self.events if name == "Runtime.exceptionThrown"]
         return [text for text in logged if "Content Security Policy" in text or "Trusted" in text] + raised

@@ -1,4 +1,4 @@
-"""`mnemolog` with a clock that can be set: `python clocked.py FILE serve …`, where the file says by how many µs."""
+"""`mnemolog` with an adjustable clock: `python clocked.py FILE serve …`. The file holds the offset in µs."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from mnemolog.process import clock
 
 
 class SetClock:
-    """Shows the time plus what stands in the file."""
+    """The current time plus the offset in the file."""
 
     def __init__(self, file: Path) -> None:
-        """Name the file."""
         self._file = file
 
     def now(self) -> int:

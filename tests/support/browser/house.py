@@ -1,4 +1,4 @@
-"""A server with a past for the console's tests: agents wrote on Tuesday and on Wednesday, and it is today."""
+"""A server for the console tests, with data that agents wrote last Tuesday and Wednesday."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _TUESDAY = 1
 
 @functools.cache
 def last_tuesday() -> datetime:
-    """Return 14:00 of a Tuesday of which the Wednesday is over. It stays the same if a run passes midnight."""
+    """Return 14:00 on the last Tuesday whose Wednesday is over. It does not change if a run passes midnight."""
     now = datetime.now(UTC)
     back = (now.weekday() - _TUESDAY) % 7
     day = now - timedelta(days=back if back > 1 else back + 7)
@@ -66,12 +66,12 @@ class House:
             return ServerProcess(self.folder / "data", *self._options, port=port).wait_ready()
 
     def killed(self) -> None:
-        """End the server without a warning."""
+        """Kill the server."""
         self.server.kill()
 
     @contextlib.contextmanager
     def slow(self) -> Iterator[None]:
-        """Let the server stand still meanwhile."""
+        """Pause the server during the block."""
         os.kill(self.server.pid, signal.SIGSTOP)
         try:
             yield
@@ -81,7 +81,7 @@ class House:
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:
-        """Refuse every write to a file meanwhile, as a full disk does."""
+        """Make file writes fail during the block, as on a full disk."""
         _, most = before = resource.prlimit(self.server.pid, resource.RLIMIT_FSIZE)
         resource.prlimit(self.server.pid, resource.RLIMIT_FSIZE, (0, most))
         try:
@@ -90,11 +90,11 @@ class House:
             resource.prlimit(self.server.pid, resource.RLIMIT_FSIZE, before)
 
     def again(self) -> None:
-        """Start the server anew, where it was."""
+        """Restart the server on the same port."""
         self.server = self._started(int(self.server.url.rpartition(":")[2]))
 
     def set(self, moment: datetime | None) -> None:
-        """Set the server's clock; None is what the machine's says."""
+        """Set the server's clock. None means the system time."""
         shift = 0 if moment is None else round((moment.timestamp() - time.time()) * 1_000_000)
         fresh = self._clock.with_suffix(".new")
         fresh.write_text(str(shift))
@@ -105,20 +105,19 @@ class House:
         return Links(self.server.data).link(self.server.url, TENANT)
 
     def token(self, *roles: str, **options: str) -> str:
-        """Make a token."""
         named = [part for role in roles for part in ("--role", role)]
         named += [f"--{name}={value}" for name, value in options.items()]
         return str(self._operate("tokens", "create", *named)["token"])
 
     def _operate(self, *arguments: str) -> Any:
-        """Run a command in this process, which spares a start of Python."""
+        """Run a command in this process, to avoid starting Python again."""
         printed = io.StringIO()
         with contextlib.redirect_stdout(printed):
             assert main([*arguments, "--tenant", TENANT, "--data", str(self.server.data), "--json"]) == 0
         return json.loads(printed.getvalue())
 
     def agent(self, name: str) -> httpx.Client:
-        """Return a client of an agent, signed in now."""
+        """Return a freshly authenticated client for an agent."""
         if name not in self._secrets:
             self._secrets[name] = self._operate("clients", "create", "--id", name)["secret"]
         form = {"grant_type": "client_credentials", "client_id": name, "client_secret": self._secrets[name]}
@@ -128,14 +127,14 @@ class House:
 
 
 def wrote(agent: httpx.Client, method: str, path: str, /, **said: Any) -> Any:
-    """Have an agent write something; return the answer."""
+    """Send a write as an agent, and return the response body."""
     answer = agent.request(method, path, json=said)
     assert answer.is_success, answer.text
     return answer.json() if answer.content else None
 
 
 def ann(house: House) -> None:
-    """Tell Ann's story: she lives in Berlin on Tuesday at 14:00, and from Wednesday on in Hamburg."""
+    """Store Ann's history: she lives in Berlin on Tuesday at 14:00, and in Hamburg from Wednesday."""
     tuesday = last_tuesday()
     house.set(tuesday)
     bot, sync = house.agent("support-bot"), house.agent("crm-sync")

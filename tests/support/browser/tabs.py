@@ -1,4 +1,4 @@
-"""A browser's tab that is signed in to the console of a folder with memories."""
+"""A browser tab that is signed in to the console of a populated folder."""
 
 import pytest
 

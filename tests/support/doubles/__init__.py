@@ -1,1 +1,1 @@
-"""The ports in memory: quick stand-ins for tests, held to the same contract suite as the real adapters."""
+"""In-memory implementations of the ports, which pass the same contract tests as the real adapters."""

@@ -15,7 +15,7 @@ class MemorySnapshot:
     has_own_file = False
 
     def __init__(self, key: bytes) -> None:
-        """`key` are 32 random bytes with which marks are made."""
+        """`key` is 32 random bytes, used to compute marks."""
         self._key = key
         self.clear()
 
@@ -43,7 +43,7 @@ class MemorySnapshot:
         return True
 
     def clear(self) -> None:
-        """Delete everything but the key, with which no mark is left."""
+        """Delete everything except the key."""
         self._all = empty_delta()
         self._stand = (0, START, "")
 
@@ -76,7 +76,7 @@ class MemorySnapshot:
         return {at: self._all.acceptances[at] for at in commands if at in self._all.acceptances}
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
-        """Return the existing ones of these streams, with all their facts that are not erased."""
+        """Return those streams that exist, with their unerased facts."""
         wanted = {name: self._all.streams[name] for name in names if name in self._all.streams}
         written: dict[str, list[Written]] = {name: [] for name in wanted}
         for (name, _), row in self._all.written.items():
@@ -104,6 +104,6 @@ class MemorySnapshot:
         return [row for v in versions if (row := self._all.written.get((stream, v)))]
 
     def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:
-        """Return the first things of an owner after ordinal `above`."""
+        """Return an owner's first items after ordinal `above`."""
         mine = (row for (whose, at), row in self._all.owned.items() if whose == owner and row and at > above)
         return sorted(mine)[:limit]

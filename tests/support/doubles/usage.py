@@ -11,7 +11,6 @@ class MemoryUsage:
     """Implements the port `Usage`."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._kept: dict[str, UsageRecord] = {}
         self._uses: dict[tuple[str, str], LastUse] = {}
 

@@ -14,7 +14,7 @@ _TERM_FACTOR = 0x9E3779B97F4A7C15
 
 
 def encode_term(word):
-    """Return the bytes that stand for a word of ASCII letters and digits in a block of the search index."""
+    """Return the search index's encoding of an ASCII alphanumeric word."""
     code = sum(letter * _TERM_FACTOR ** (place % 64 + 1) for place, letter in enumerate(word.lower()))
     return (code * _TERM_FACTOR % 2**64 >> 24).to_bytes(8, "little")
 
@@ -25,7 +25,7 @@ def list_forms(needle):
 
 
 def count(needles, raw):
-    """Count the needles that are there as they are or, if they are words, as terms."""
+    """Count the needles that occur literally or as indexed terms."""
     return sum(any(form in raw for form in list_forms(needle)) for needle in needles)
 
 
@@ -55,7 +55,7 @@ def search_redis(url, needles):
 
 
 def check_receipt(receipt, found):
-    """Fail if a receipt claims more than a search after it has found."""
+    """Fail if a receipt claims that data is gone which a later search found."""
     assert any(receipt["left"].values()) or not found, f"the receipt says that nothing is left, but there is {found}"
     partitions = {one["place"]: one["partitions"] for one in receipt["remains"]}
     for topic, place in RECEIPT_PLACES.items():

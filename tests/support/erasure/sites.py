@@ -1,4 +1,4 @@
-"""Where erasure scenarios run: a folder, a server on a folder, and Kafka; and the three ways to ask for an erasure."""
+"""The sites of the erasure scenarios (folder, server and Kafka), and the three ways to request an erasure."""
 
 import asyncio
 import json
@@ -47,7 +47,7 @@ RecordHider.hide = hide_half
 
 
 class FolderSite:
-    """No process stays: each step is a program or a command that ends."""
+    """A folder without a server, where each step runs as a separate process."""
 
     def __init__(self, base):
         self.base, self.data = base, base / "data"
@@ -71,7 +71,7 @@ class FolderSite:
         return self.run_python("-m", "mnemolog.runtime.cli", *arguments)
 
     def forget(self, entry, user, key):
-        """Return the answer; None if there was none."""
+        """Return the response, or None if there was none."""
         if entry == "cli":
             ran = self.run("people", "erase", user, "--tenant", TENANT, "--idempotency-key", key, "--json")
         else:
@@ -85,7 +85,7 @@ class FolderSite:
         assert self.run("people", "hold" if held else "release", user, "--tenant", TENANT).returncode == 0
 
     def publish(self, *commands):
-        """Append commands, and wait for no sequencer."""
+        """Append commands without waiting for a sequencer."""
         log = FolderFiles(self.data).log()
         asyncio.run(log.append(0, [encode_command(envelope_of(TENANT, command)) for command in commands]))
         asyncio.run(log.close())
@@ -115,7 +115,7 @@ class FolderSite:
 
     @contextmanager
     def leave_block(self, block):
-        """Store a block that no erasure knows of."""
+        """Store a block that erasures do not know about."""
         with closing(sqlite3.connect(self.data / "mnemolog.db", isolation_level=None)) as database:
             database.execute("INSERT INTO view_blocks VALUES (-1, 'words', 0, 0, 0, ?)", [block])
             try:
@@ -229,7 +229,7 @@ class KafkaSite(ServerSite):
                 client.delete("left behind")
 
     def check_gone(self, erasure, needles):
-        """The topics keep it for hours, which the receipt must say."""
+        """The topics keep the data for hours, and the receipt must report that."""
         until(lambda: not judge.search_redis(self.redis.url, needles), 0.5)
         judge.check_receipt(self.prove(erasure), self.search(needles))
 

@@ -1,6 +1,6 @@
 """`make kill`: every process killed and cut off under load, many times (`python -m tests.support.killing --runs 10`).
 
-Each run kills or cuts off one process, waits until the others have taken over, and judges the whole log and all views.
+Each run kills or cuts off one process, waits until the others have taken over, and checks the whole log and all views.
 The load does not wait for the deployment, so choose a `--rate` that the machine can sustain, such as 100 on two cores.
 """
 
@@ -34,8 +34,7 @@ _CUTS_PER_LOG = 10
 
 
 def main() -> int:
-    """Run the matrix; return the exit code."""
-    logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # what it says of a broker that we kill is known
+    logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # errors about a killed broker are expected
     parser = argparse.ArgumentParser(prog="make kill", description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how often each process is killed")
     parser.add_argument("--rate", type=int, default=220, help="commands a second that are published meanwhile")
@@ -97,7 +96,7 @@ def _choose_runs(waiting: list[tuple[str, int]]) -> list[tuple[str, int]]:
 
 
 def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.Namespace) -> bool:
-    """Do one run and print its result; return whether all was right."""
+    """Do one run, print its result, and return whether it passed."""
     began = time.monotonic()
     try:
         still, rate, facts = strike(deployment, ACTS[name], options.rate)

@@ -1,7 +1,7 @@
-"""The cuts: one process loses its path to one server under load, people are erased meanwhile, and the path heals.
+"""Network cuts: one process loses its connection to one server under load, while people are erased.
 
-A cut is silent: nothing is delivered, and no error comes. With late delivery, all that was sent arrives at its end.
-Each returns the longer of two times: until a peer has taken over, and until the process works again after the cut.
+A cut delivers nothing and raises no error. With late delivery, everything sent arrives when the cut ends. Each function
+returns the longer of the takeover time and the recovery time.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ _EVENTS = 40
 
 
 class Leavers:
-    """A person in each partition, whose writes are on their way when the cut begins. They use the second gateway."""
+    """One person per partition, with writes in flight when the cut begins. They use the second gateway."""
 
     def __init__(self, deployment, load):
         self._cluster = deployment.cluster
@@ -81,7 +81,7 @@ class Leavers:
 
 @contextmanager
 def _cut_off(deployment, load, path, *, late=False):
-    """Keep a path cut during the body. At its end, erase the people whose writes the cut has caught."""
+    """Cut a path during the block, then erase the people whose writes were caught."""
     leavers = Leavers(deployment, load)
     try:
         leavers.write_across(partial(path.cut, late=late))
@@ -159,7 +159,7 @@ async def _request_erasure(cluster, user):
 
 
 def cut_extraction(role, server, deployment, load, *, late):
-    """Cut off one of two extraction workers. The load gives their model nothing to read, so only their shares count."""
+    """Cut off one of two extraction workers. They have no work, so only their assignments are checked."""
     model = {"extract_url": f"http://127.0.0.1:{free_port()}/v1", "extract_model": "none"}
     partitions = deployment.cluster.partitions
 
@@ -205,6 +205,6 @@ CUTS = {
     f"cut_{role}_{server}{'_late' if late else ''}": partial(act, role, server, late=late)
     for role, (act, *servers) in _ROLES.items()
     for server in servers
-    # What the network delivers of a gateway's writes is stored, as the guarantees say.
+    # A gateway's late writes are stored, as the guarantees allow.
     for late in ((False,) if role == "gateway" else (False, True))
 }

@@ -1,6 +1,6 @@
 """Load on a deployment: agents that publish commands and to the inbox, and clients of both gateways.
 
-Each remembers what was acknowledged, and repeats under the same id whatever was not.
+Each records what was acknowledged, and retries the rest under the same id.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Load:
     """Runs in threads of its own; `acknowledged` maps a command's id to the streams and subjects of its facts."""
 
     def __init__(self, cluster: Cluster, gateways: Callable[[], list[str]], rate: int) -> None:
-        """Name the topics, what tells the gateways' addresses, and the commands a second that the agents publish."""
+        """Take the cluster, a function that returns the gateway addresses, and the commands per second."""
         self._cluster, self._gateways, self._rate = cluster, gateways, rate
         self.acknowledged: dict[str, tuple[tuple[str, str], ...]] = {}
         self.refused: dict[str, str] = {}
@@ -85,7 +85,6 @@ class Load:
         ]
 
     def __enter__(self) -> Self:
-        """Begin."""
         self._add_and_erase_person()
         self.began = time.monotonic()
         for thread in self._threads:
@@ -94,7 +93,7 @@ class Load:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop to speak, and wait until everything said has been acknowledged."""
+        """Stop sending, and wait until everything has been acknowledged."""
         self._stopping.set()
         self.seconds = time.monotonic() - self.began
         for thread in self._threads:
@@ -112,7 +111,7 @@ class Load:
     def _guard(self, work: Callable[[], None]) -> None:
         try:
             work()
-        except BaseException as error:  # noqa: BLE001 -- told to the one who waits
+        except BaseException as error:  # noqa: BLE001 -- reported to the waiting thread
             self.failures.append(repr(error))
             self._ready.set()
 
@@ -140,7 +139,7 @@ class Load:
                         if number % 2
                         else sample_commands.add_memory(str(number), agent=f"a{number % 97}")
                     )
-                    if number % 4 == 1:  # Sessions keep opening, so that a kill also meets a command of several facts.
+                    if number % 4 == 1:  # Keep opening sessions, so that kills also hit commands with several facts.
                         command = sample_commands.add_event(f"order {number // 200}", user)
                     task = asyncio.create_task(self._publish(log, command, str(number)))
                     sending.add(task)
@@ -236,7 +235,7 @@ class Load:
     # ---- clients of the gateways -------------------------------------------------------------------------------------
 
     def _client(self, number: int) -> None:
-        """Add memories through either gateway; what is acknowledged by one is read through the other at once."""
+        """Add memories through one gateway, and immediately read them through the other."""
         turns = itertools.count(number)
         with httpx.Client(trust_env=False, timeout=20) as http:
             for n in itertools.count():
@@ -252,7 +251,7 @@ class Load:
     def _insist(
         self, http: httpx.Client, turns: itertools.count[int], method: str, path: str, **more: object
     ) -> dict[str, str]:
-        """Ask one gateway after the other until one answers; what is refused is never a silent hole."""
+        """Try the gateways in turn until one responds."""
         deadline = time.monotonic() + _TIMEOUT
         while time.monotonic() < deadline:
             with contextlib.suppress(httpx.TransportError):

@@ -1,4 +1,4 @@
-"""The kills: each is one act under load, and tells how long the partitions that it hit stood still."""
+"""The kill scenarios. Each runs under load, and returns how long the affected partitions stalled."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ from tests.support.waiting import until
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
 _AUDITED_PER_SECOND = 300
-"""Facts that an auditor checks at the least. It manages 2,000 on two cores, beside the load and all other processes."""
+"""The minimum audit speed. An auditor manages 2,000 facts a second on two loaded cores."""
 
 Act = Callable[[Deployment, Load], float]
-"""Does it, and returns the seconds until every partition moved again."""
+"""Performs a scenario, and returns the seconds until every partition resumed."""
 
 
 def sequencer(deployment: Deployment, load: Load) -> float:
@@ -145,7 +145,7 @@ def redis_crash(deployment: Deployment, load: Load) -> float:
 
 
 def qdrant(deployment: Deployment, load: Load) -> float:
-    """Kill Qdrant and start it again on what it has; nothing else stands still meanwhile."""
+    """Kill Qdrant and restart it on its files. Everything else keeps working meanwhile."""
     server = deployment.qdrant
     assert server is not None
     before, began = len(load.memories), time.monotonic()
@@ -178,7 +178,7 @@ def pause_redis(deployment: Deployment, load: Load) -> float:
 
 
 def pause_qdrant(deployment: Deployment, load: Load) -> float:
-    """Pause Qdrant: the first turn goes on by words after one timeout, and later requests at once."""
+    """Pause Qdrant: the first turn falls back to keywords after one timeout, and later requests immediately."""
     assert deployment.qdrant is not None
     with pause_server(deployment, deployment.qdrant.pid) as chat:
         chat.expect("turn", 201, Settings().search_wait)
@@ -223,12 +223,12 @@ def rolling(deployment: Deployment, load: Load) -> float:
 
 
 def _works(deployment: Deployment, node: Node, before: int) -> bool:
-    """Tell whether a process without partitions works: its page answers, or it has signed heads."""
+    """Return whether a process without partitions is live, or has signed new heads."""
     return deployment.heads() > before if node.role == "audit" else node.live()
 
 
 def _ended(node: Node) -> float:
-    """Ask a process to end; return how long that took."""
+    """Stop a process, and return how long that took."""
     began = time.monotonic()
     _well(node, node.stop())
     return time.monotonic() - began
@@ -250,9 +250,9 @@ NEEDS_NEW_LOG = frozenset({"rolling", "cut_audit_kafka", "cut_audit_kafka_late"}
 
 
 def strike(deployment: Deployment, act: Act, rate: int) -> tuple[float, float, int]:
-    """Do one act under load and judge. Returns seconds of standstill, commands a second, and facts.
+    """Run one scenario under load and check the result. Return stall seconds, commands per second, and facts.
 
-    Raises AssertionError with the first thing that is not as it must be.
+    Raises AssertionError for the first violation.
     """
     with Load(deployment.cluster, lambda: [one.url for one in deployment.gateways], rate) as load:
         _wait(_BEFORE, load)
@@ -272,7 +272,7 @@ def _killed(deployment: Deployment, load: Load, victim: Node) -> float:
 
 
 def _moving(deployment: Deployment, load: Load, theirs: dict[int, str], victim: Node, began: float) -> float:
-    """Wait until the other node of the role works on what the victim had, and, of a sequencer, decides again."""
+    """Wait until the victim's peer has taken over its partitions, and a sequencer decides again."""
     (other,) = [node for node in deployment.nodes if node.role == victim.role and node is not victim]
     _until(
         lambda: theirs.keys() <= {n for n, how in (other.partitions() or {}).items() if how == "works"},
@@ -298,6 +298,5 @@ def _until(there: Callable[[], bool], load: Load, otherwise: str, seconds: float
 
 
 def _wait(seconds: float, load: Load) -> None:
-    """Let the load go on for so long."""
     time.sleep(seconds)
     assert not load.failures, load.failures

@@ -15,7 +15,7 @@ from tests.support.killing.processes import TIMEOUT, Deployment
 from tests.support.waiting import until
 
 _WORK_SECONDS = 4.0
-"""What a request may take besides its timeout, under load. It is less than any timeout, so a second one shows."""
+"""The allowance beyond a request's timeout. It is shorter than any timeout, so a second timeout is detected."""
 
 
 class Chat:
@@ -43,7 +43,7 @@ class Chat:
         assert seconds < timeout + _WORK_SECONDS, f"a {kind} took {seconds:.1f} s, and may wait for {timeout:g} s"
 
     def searches_by_meaning(self) -> bool:
-        """Tell whether a search compares all memories by meaning."""
+        """Return whether a search compares all memories by meaning."""
         answer = self.ask("search")
         return answer.is_success and answer.json()["missing"] == 0
 

@@ -26,15 +26,14 @@ from tests.support.waiting import until
 TIMEOUT = 90.0
 METRICS_TOKEN = "figures"
 _LOOK = 0.05
-_HTTP = httpx.Client(trust_env=False, verify=False)  # noqa: S501 -- pages of our own, over plain HTTP
-"""One for all looks: each new client would read all certificates, which costs more than what it looks at."""
+_HTTP = httpx.Client(trust_env=False, verify=False)  # noqa: S501 -- our own local HTTP endpoints
+"""Shared, because each new client would load all certificates, which costs more than the request."""
 
 
 class Node:
-    """One worker process with one role, and its page."""
+    """One worker process with one role, and its health endpoint."""
 
     def __init__(self, role: str, folder: Path, environment: dict[str, str]) -> None:
-        """Name the role, its folder, and the variables it runs with."""
         self.role = role
         self._folder = folder
         self.environment = environment
@@ -42,7 +41,7 @@ class Node:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it on the folder that it had before, if it had one."""
+        """Start the process, reusing its previous folder."""
         self._port = free_port()
         environment = self.environment | {"MNEMOLOG_HEALTH_PORT": str(self._port)}
         with self._folder.with_suffix(".log").open("ab") as log:
@@ -55,20 +54,20 @@ class Node:
         self._running().wait()
 
     def freeze(self) -> None:
-        """Stop it in the middle of whatever it does."""
+        """Pause the process with SIGSTOP."""
         self._running().send_signal(signal.SIGSTOP)
 
     def wake(self) -> None:
-        """Let it go on as if nothing had been."""
+        """Resume the paused process."""
         self._running().send_signal(signal.SIGCONT)
 
     def stop(self) -> int:
-        """Ask it to end; return its exit code."""
+        """Stop the process, and return its exit code."""
         self.terminate()
         return self.wait()
 
     def terminate(self) -> None:
-        """Ask it to end, and do not wait."""
+        """Send SIGTERM without waiting."""
         self._running().terminate()
 
     def wait(self) -> int:
@@ -81,12 +80,11 @@ class Node:
 
     @property
     def pid(self) -> int:
-        """The process id."""
         return self._running().pid
 
     @property
     def url(self) -> str:
-        """Where its page is."""
+        """The URL of its health endpoint."""
         return f"http://127.0.0.1:{self._port}"
 
     @property
@@ -95,7 +93,7 @@ class Node:
         return self._process is not None and self._process.poll() is None
 
     def partitions(self) -> dict[int, str] | None:
-        """Return what it says of its partitions; None if it says nothing, or is waiting for its share."""
+        """Return its partitions' states, or None if it does not respond or has no assignment."""
         try:
             page = _HTTP.get(f"{self.url}/health/ready", timeout=5).json()
         except httpx.HTTPError:
@@ -104,7 +102,7 @@ class Node:
         return {int(number): how for number, how in share.items()} if isinstance(share, dict) else None
 
     def has_share(self) -> bool:
-        """Tell whether each of its roles works on partitions."""
+        """Return whether each of its roles is processing partitions."""
         try:
             page = _HTTP.get(f"{self.url}/health/ready", timeout=60)
         except httpx.HTTPError:
@@ -121,7 +119,7 @@ class Node:
         return self._folder.with_suffix(".log").read_text()
 
     def live(self) -> bool:
-        """Tell whether its page answers."""
+        """Return whether its liveness check succeeds."""
         with contextlib.suppress(httpx.HTTPError):
             return _HTTP.get(f"{self.url}/health/live", timeout=5).is_success
         return False
@@ -139,7 +137,7 @@ class Deployment:
         qdrant: QdrantServer | None = None,
         **more: str,
     ) -> None:
-        """Name the servers, the folder for everything, the roles, and further variables; Qdrant brings its own role."""
+        """Take the servers, folder, roles and extra variables. With a Qdrant, the `vectors` role is added."""
         self.kafka = kafka
         self.redis = redis
         self.qdrant = qdrant
@@ -179,7 +177,6 @@ class Deployment:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop everything."""
         for gateway in self.gateways:
             gateway.stop()
         running = [node for node in self.nodes + self._others if node.runs]
@@ -225,7 +222,7 @@ class Deployment:
         self.gateways[number].wait_ready(TIMEOUT)
 
     def renew_gateway(self, number: int) -> tuple[int, float]:
-        """Ask a gateway to end, start another in its place; return the exit code and how long the end took."""
+        """Stop a gateway and start another. Return the exit code and the shutdown time."""
         began = time.monotonic()
         code = self.gateways[number].stop()
         seconds = time.monotonic() - began
@@ -234,7 +231,7 @@ class Deployment:
         return code, seconds
 
     def another(self, role: str, **settings: str) -> Node:
-        """Return a process of a role that has no partitions; not started."""
+        """Return an unstarted process for a role without partitions."""
         more = {
             "MNEMOLOG_AUDIT_KEY": str(self._folder / "audit.key"),
             "MNEMOLOG_AUDIT_HEADS": str(self._folder / "heads"),
@@ -261,7 +258,7 @@ class Deployment:
         return max((node for node in self.nodes if node.role == role), key=lambda node: len(node.partitions() or ()))
 
     def settle(self) -> None:
-        """Wait until each role works on every partition, each in one process, and both processes have their share."""
+        """Wait until each role's partitions are shared between its two processes, and all are working."""
         roles = {node.role for node in self.nodes}
         until(
             lambda: all(self.is_settled(role) for role in roles),
@@ -271,7 +268,7 @@ class Deployment:
         )
 
     def is_settled(self, role: str) -> bool:
-        """Tell whether that is so for one role."""
+        """Return whether one role has settled."""
         shares = [node.partitions() for node in self.nodes if node.role == role]
         found = [(number, how) for share in shares for number, how in (share or {}).items()]
         return all(shares) and sorted(found) == [(n, "works") for n in range(self.cluster.partitions)]

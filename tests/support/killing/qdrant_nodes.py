@@ -78,7 +78,7 @@ class QdrantCluster:
             node.remove()
 
     def check_replicas(self, app: str, facts: list[Fact]) -> None:
-        """All replicas come to have the same points: each spoken message, and no erased one."""
+        """Wait until all replicas have the same points, covering every message except erased ones."""
         spoken, erased = set(), set()
         for fact in facts:
             if isinstance(fact.payload, MessageAdded) and extract_speech(make_row("", fact.payload, fact.time)):

@@ -1,4 +1,4 @@
-"""What must be true after any kill: nothing is lost, doubled or back from erasure, and the views equal the log."""
+"""Invariants after any kill: nothing is lost, duplicated or restored, and the views match the log."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _TIMEOUT = 60.0
 
 
 async def verdict(deployment: Deployment, load: Load) -> int:
-    """Return how many facts there are, all of them right. Raises AssertionError."""
+    """Check all facts, and return their number. Raises AssertionError."""
     assert not load.failures, load.failures
     assert not load.refused, list(load.refused.items())[:3]
     log = KafkaLog(deployment.cluster)
@@ -72,14 +72,14 @@ def _check_erased(facts: list[Fact], person: str) -> None:
 
 
 def _check_leavers(deployment: Deployment, people: list[str]) -> None:
-    """The views, which are at the log's end by now, have nothing of the people whom the act has erased."""
+    """Check that the caught-up views contain nothing of the erased people."""
     for person in people:
         answer = httpx.get(f"{deployment.gateways[1].url}/memories?user={person}", timeout=_TIMEOUT, trust_env=False)
         assert not answer.raise_for_status().json()["items"], f"an erased person has returned: {answer.text[:300]}"
 
 
 def _whole(facts: list[Fact]) -> None:
-    """No gap in the versions of a stream, the ordinals of a slot, the sequence ids of a session; nothing twice."""
+    """Check stream versions, slot ordinals and sequence ids for gaps and duplicates."""
     versions, ordinals, events = (defaultdict[object, list[int]](list) for _ in range(3))
     commands = defaultdict[tuple[str, int], list[int]](list)
     for fact in facts:
@@ -121,11 +121,11 @@ def _check_turns(facts: list[Fact]) -> None:
 
 
 def _kept(facts: list[Fact], load: Load) -> None:
-    """Whatever was acknowledged is there, as it was said."""
+    """Check that every acknowledged write is stored unchanged."""
     there = defaultdict[str, list[tuple[str, str]]](list)
     texts: dict[str, str] = {}
     for fact in facts:
-        if getattr(fact.payload, "session", None):  # A named event's outcome leaves out what it has opened.
+        if getattr(fact.payload, "session", None):  # A named event's outcome omits the session that it opened.
             there[fact.command].clear()
         there[fact.command].append((fact.stream, fact.subject))
         text = getattr(fact.payload, "content", None)
@@ -138,7 +138,7 @@ def _kept(facts: list[Fact], load: Load) -> None:
 
 
 async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[str, int]:
-    """Redis, once it has come to the end, holds what a fold of the log gives (guarantee 6).
+    """Check that Redis, once caught up, matches a fold of the log (guarantee 6).
 
     Returns the versions of the texts of all memories, by id.
     """
@@ -164,7 +164,7 @@ async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[
 
 
 async def _same_vectors(url: str, app: str, texts: dict[str, int]) -> None:
-    """Qdrant, once it has come to the end, holds a vector of each text, and no other."""
+    """Check that Qdrant, once caught up, has exactly one vector per text."""
     client, where = connect_qdrant(url), Collection(app, HashingEmbedder.model, HashingEmbedder.dimension)
     await until_async(
         lambda: versions(client, where),

@@ -1,8 +1,8 @@
 """Play stories, and collect their breaches. Nothing here knows a feature.
 
 1. Stories with the same world events share a store, and wait for each other at each event. So one restore serves all.
-2. Stories that begin alike are read and judged only once, as far as they are alike.
-3. Half of all pairs have nothing to work on. Their user is left as it was, so the next story goes on from there.
+2. A prefix that several stories share is read and checked only once.
+3. Half of all pairs are not applicable. They leave their user unchanged, so the next story reuses it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Outcome(NamedTuple):
 class Engine:
     def __init__(self, open_store: Callable[[], Store]) -> None:
         self.outcomes: dict[Steps, Outcome] = {(): Outcome({name: set() for name in READERS}, [])}
-        """By the steps that have led there, without the skipped ones."""
+        """Keyed by the preceding steps, without the skipped ones."""
         self._open_store = open_store
         self._ended: dict[Steps, Story] = {}
         self._replays: dict[Story, Replays] = defaultdict(Replays)

@@ -1,4 +1,4 @@
-"""Chosen stories, which every run plays. None of their steps may be skipped, and together they use every row."""
+"""Selected stories for every run. Together they use every row, and no step may be skipped."""
 
 EXAMPLES = {
     # Decisions about learned memories

@@ -37,5 +37,5 @@ def serve_learner():
     """Yield the model's URL."""
     with models.serving() as model:
         model.says = Learner()
-        model.before = model.asked.clear  # or it would keep thousands of requests
+        model.before = model.asked.clear  # otherwise it would keep thousands of requests
         yield model.url

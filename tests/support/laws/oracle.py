@@ -1,4 +1,4 @@
-"""The laws, the promises that a row makes, and the judgement of what a reader shows after a step.
+"""The laws, the promises that rows make, and the check of each reader after a step.
 
 A row promises after its call, so a call that is rejected promises nothing, and must change nothing.
 """
@@ -40,7 +40,7 @@ class View(Flag):
     STORE = auto()  # all that is kept, even if it is retired or withdrawn
     EVIDENCE = auto()  # the shared memories behind the user's answers
 
-    # How far something is taken away. Each includes the one before.
+    # The degrees of removal. Each includes the previous one.
     MEMORIES = PINS | LIST | HITS
     CURRENT = MEMORIES | CONTEXT | PUBLIC
     RECALL = CURRENT | PAST
@@ -108,18 +108,18 @@ class Oracle:
         return lifted
 
     def may_change(self, things: Iterable[Thing], views: View = View.ALL) -> None:
-        """Let the words of these things come or go, unless they are banned."""
+        """Allow the words of these things to appear or disappear, unless banned."""
         self.may_change_at(_list_places(things, views))
 
     def may_change_at(self, places: Iterable[Place]) -> None:
         self._changeable[self._label].update(places)
 
     def may_unlearn(self, things: Iterable[Thing]) -> None:
-        """Let the step take these things' memories in passing. The next `learn` must bring them back."""
+        """Allow the step to remove these things' memories as a side effect. The next `learn` must restore them."""
         self._unlearnable |= _list_places(things, View.RECALL | View.STORE)
 
     def learns(self, things: Iterable[Thing]) -> None:
-        """Let these things become memories, and promise those back that were taken in passing."""
+        """Allow these things to become memories, and require those removed as a side effect to return."""
         self._learnable |= _list_places(things, View.RECALL)
 
     # ---- what earlier steps have promised ----------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Everybody who looks at a user's data after each step. The reader of a chat's prompt has the name of that chat."""
+"""The readers that inspect a user's data after each step. A chat prompt's reader is named after its chat."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.support.laws.words import Word, find_words
 
 
 class Reader(NamedTuple):
-    """A way to look.
+    """One way to read a user's data.
 
-    - `after`: the rows of which one must have been played, or it has nothing to show.
+    - `after`: it shows nothing until one of these rows has run.
     - `agrees_with`: the reader that must show the same words.
-    - `is_partial`: it shows only some things, such as the best matches, so only bans bind it.
+    - `is_partial`: it shows only a subset, such as the best matches, so only bans apply.
     """
 
     view: View

@@ -1,4 +1,4 @@
-"""A replay shows what ordinary reads gave at that time, less what was erased since, and agrees with the command."""
+"""A replay matches the ordinary reads of that time, minus later erasures, and agrees with the command."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Replays:
         self._snapshots: dict[str, Snapshot] = {}
 
     def record(self, story) -> None:
-        if story.rows[story.label] == "restore backup" and story.backup:  # The later past is lost.
+        if story.rows[story.label] == "restore backup" and story.backup:  # History after the backup is lost.
             self._snapshots = {label: taken for label, taken in self._snapshots.items() if label <= story.backup[0]}
         self._snapshots[story.label] = _take_snapshot(story)
 

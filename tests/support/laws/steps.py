@@ -39,7 +39,7 @@ class Breach(NamedTuple):
         return f"{self.law.name}: {'; '.join(map(str, self.steps))} => {self.verb}{place}"
 
     def concerns(self, *rows: str) -> bool:
-        """Tell whether one of these rows has made the word's thing, or was aimed at it."""
+        """Return whether one of these rows created or targeted the word's thing."""
         return any(step.row in rows and self.word.label in {step.label, step.target} for step in self.steps)
 
     def was_made_by(self, *rows: str) -> bool:
@@ -49,7 +49,7 @@ class Breach(NamedTuple):
         return self.steps[-1].row in rows
 
     def has_after(self, first: str, *rows: str) -> bool:
-        """Tell whether one of these rows comes after the row `first`."""
+        """Return whether one of these rows comes after the row `first`."""
         return any(step.row in rows for step in dropwhile(lambda step: step.row != first, self.steps))
 
     def is_only_in(self, *readers: str) -> bool:

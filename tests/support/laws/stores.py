@@ -29,7 +29,7 @@ SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "private"}
 
 
 class Store(ExitStack):
-    """A client, and what rows need beside it: `operate` runs a command, `wait` a coroutine, and `files` is a folder."""
+    """A client, and helpers for rows: `operate` runs a command, `wait` a coroutine, and `files` is a folder."""
 
     memory: Memory
     where: tuple[str, ...]
@@ -108,7 +108,7 @@ class FolderStore(Store):
         self.operate("backup", self._backup)
 
     def restore(self) -> None:
-        """Go on in a new folder, from the last backup and the newest list of erasures."""
+        """Continue in a new folder, restored from the last backup and the newest erasure list."""
         if not self._backup.exists():
             self.back_up()
         erasures = self._folder.with_suffix(".erasures")

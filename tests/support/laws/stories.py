@@ -1,4 +1,4 @@
-"""Which rows meet: every state with every operation, in several settings, and long random stories."""
+"""The generated stories: every state with every operation in several settings, and long random ones."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ SETTINGS = {
     "answered late": "d=begin reply; {}; f=month passes with policy; g=publish reply",
     "synced for months": "d=begin history; {}; f=month passes with policy; g=continue history",
 }
-"""What surrounds the operation. A new setting finds more than further seeds do."""
+"""The contexts of an operation. A new setting finds more faults than more seeds do."""
 
 _CALENDARS = [(), ("back up", "restore backup"), *((event,) for event in WORLD if "back" not in event)]
 """The world events of a random story. They are few, so that many stories share a store."""

@@ -1,4 +1,4 @@
-"""A story while it is played: its user, the things that they have, and the calls that several rows share."""
+"""A running story: its user, their things, and the calls that several rows share."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.laws.oracle import Oracle, View
 from tests.support.laws.words import TOPICS, Thing, Word
 
 EVERYTHING = {"threshold": 0, "budget": 8_000}
-"""Options that recall all that may be recalled, because ranking is not on trial."""
+"""Options that recall everything eligible, because ranking is not under test."""
 
 
 class NotApplicable(Exception):
@@ -20,7 +20,7 @@ class NotApplicable(Exception):
 
 
 class NotIdempotent(Exception):
-    """The same request has written again."""
+    """A repeated request stored something again."""
 
 
 def need(value):

@@ -1,4 +1,4 @@
-"""The things of a story, and the made-up words by which any reader's output gives them away."""
+"""The things of a story, and the made-up words that identify them in any reader's output."""
 
 from __future__ import annotations
 

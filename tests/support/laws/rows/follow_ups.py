@@ -50,7 +50,7 @@ def say_again(story, thing):
 
 
 def _has_lost_memory(story, thing):
-    """Tell whether a learned fact's memory was deleted or retired, or has expired, while its message is recalled."""
+    """Return whether a learned fact's memory was deleted or retired, or has expired, while its message is recalled."""
     causes = {story.rows.get(ban.cause) for ban in story.expect.bans if ban.word == thing.fact}
     is_lost = not causes.isdisjoint({"delete memory", "retire", "memories expire"})
     return is_lost and story.rows[thing.label] == "learned" and not story.need_question(thing).withdrawn

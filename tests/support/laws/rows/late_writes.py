@@ -1,4 +1,4 @@
-"""What matters only days or months later: a neighbour's key, a late reply, a long chat. See `world.py`."""
+"""Effects that appear days or months later: a neighbour's key, a late reply, a long chat. See `world.py`."""
 
 from mnemolog import TurnEvent
 from tests.support.laws.oracle import View

@@ -18,13 +18,13 @@ def release(story):
 
 
 def rehearse_move(story):
-    """Import the user under a new name, and go on under the old one."""
+    """Import the user under a new name, but continue with the old one."""
     story.memory.import_person(story.me.export(), user=f"{story.user} moved")
 
 
 @under(Law.COPY)
 def move(story):
-    """Import the user under a new name, and go on there."""
+    """Import the user under a new name, and continue with it."""
     need(story.export_records())
     export = _disguise_missing_messages(story.me.export())
     story.user += " moved"

@@ -86,7 +86,7 @@ def undo_chat(story, thing):
 
 
 def undo_since(story, thing):
-    """Undo the end of the chat "home". That also takes what a model has learned while it read the end."""
+    """Undo the end of the chat "home". This also removes what was learned while reading that part."""
     things = need(story.list_things("home", since=thing.label))
     need(things != story.list_things("home"))
     need("move" not in story.rows.values())  # By `since`, an undo cannot tell imported writes apart.
@@ -111,7 +111,7 @@ def _undo(story, things, **selection):
         if story.rows[thing.label] == "edit":
             story.expect.may_change_at(story.expect.list_changes(thing.label))
 
-    # What an undone correction or request had taken away is recalled again, if its message is still there.
+    # What an undone correction or request had removed is recalled again, if its message still exists.
     decisions = {thing.label for thing in things if thing.role != "memory"}
     for ban in story.expect.lift(lambda ban: ban.cause in decisions):
         if ban.word in story.shown["messages"] and View.CONTEXT in ban.views:
@@ -198,6 +198,6 @@ def _expect_taken(story, things, views, *, with_copies):
         is_in_call = thing.tool in story.expect.tools and not with_copies
         story.expect.gone(thing.fact, View.RECALL if is_in_call else views)
 
-    # What the things had replaced may return. But to erase "forget it" is not to say "remember it".
+    # What the things had replaced may return, but erasing a request to forget does not reverse it.
     ended = {thing.label for thing in things if thing.role != "retraction" or views is not View.ALL}
     story.expect.lift(lambda ban: ban.cause in ended)

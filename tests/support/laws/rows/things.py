@@ -1,4 +1,4 @@
-"""The ways in which a user comes to have something."""
+"""Rows that create a user's data."""
 
 import json
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""What happens to a whole store. A row yields the event, which happens once when all of the store's stories wait."""
+"""Events that affect a whole store. Each happens once, when all of the store's stories are waiting for it."""
 
 from functools import partial
 
@@ -7,7 +7,7 @@ from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.laws.oracle import Law, View, under
 
 _WRITES = {"edit", "correct", "end wish", "reword", "unpin"}
-"""The rows that take something away by a mere write, which no list of erasures has."""
+"""Rows that remove something with an ordinary write, which no erasure list records."""
 
 
 def reuse_key_after_days(story):
