@@ -144,7 +144,7 @@ class Remembers:
         with pytest.raises(Invalid, match="score"):
             memory.list(user=user, where={"score": {"$near": 2}})
 
-    def test_the_past_is_searched(self, memory: Any, user: str) -> None:
+    def test_a_search_as_of_a_past_time_returns_the_text_of_that_time(self, memory: Any, user: str) -> None:
         """What was known at a time, as it was said then."""
         entry = memory.add("lives in Graz", user=user)
         memory.update(entry.id, text="lives in Wien")
@@ -155,7 +155,7 @@ class Remembers:
             assert [hit.text for hit in memory.search("lives in", user=user, as_of=to_its_end)] == ["lives in Wien"]
         assert memory.search("lives in", user=user, as_of=today.date() - timedelta(days=1)) == []
 
-    def test_guarantee_7_a_person_is_forgotten_whole(self, memory: Any, user: str) -> None:
+    def test_guarantee_7_forgetting_a_user_erases_their_data_for_every_agent(self, memory: Any, user: str) -> None:
         """Whatever which agent knows, and what was said; others keep theirs."""
         memory.add("likes tea", user=user)
         memory.add("likes tea", user=user, agent="planner", key="tea")
@@ -171,7 +171,7 @@ class Remembers:
         with pytest.raises(NotFound):
             memory.forget(user="nobody")
 
-    def test_many_are_added_at_once(self, memory: Any, user: str) -> None:
+    def test_many_memories_are_added_in_one_call(self, memory: Any, user: str) -> None:
         """More than one request takes, each with what `add` takes, returned in their order; a wrong one is refused."""
         many = [{"text": f"fact {n}", "key": f"k{n}", "metadata": {"n": n}} for n in range(130)]
         added = memory.add_many([*many, {"text": "a plan", "agent": "planner"}], user=user)
@@ -227,7 +227,7 @@ class Remembers:
         with pytest.raises(NotFound):
             talk.delete()
 
-    def test_a_message_may_be_older_than_its_import(self, memory: Any, user: str) -> None:
+    def test_an_imported_message_keeps_its_original_time(self, memory: Any, user: str) -> None:
         """It keeps the time that it had."""
         talk = memory.conversation("old", user=user)
         (message,) = talk.add_many([{"role": "user", "text": "hi", "created": "2020-02-03T04:05:06Z"}])
@@ -246,7 +246,7 @@ class Remembers:
             ({"text": "x" * (2 << 20)}, "larger than 1 MiB"),
         ],
     )
-    def test_guarantee_10_bad_input_is_refused_with_its_name(
+    def test_guarantee_10_bad_input_is_rejected_with_the_name_of_the_argument(
         self, memory: Any, user: str, wrong: dict[str, Any], named: str
     ) -> None:
         """Nothing is stored."""
