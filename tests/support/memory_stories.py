@@ -134,7 +134,7 @@ class Remembers:
         assert [entry.text for entry in memory.list(user=user, agent="b")] == texts[4:]
 
     def test_metadata_conditions_filter_lists_and_searches(self, memory: Any, user: str) -> None:
-        """In lists and in searches, before the hits are cut."""
+        """The filter applies before the limit."""
         for n in range(6):
             memory.add(f"likes colour {n}", user=user, metadata={"score": n, "topic": {"name": "ui" if n % 2 else "x"}})
         where = {"score": {"$gte": 2}, "topic.name": "ui"}
@@ -145,7 +145,6 @@ class Remembers:
             memory.list(user=user, where={"score": {"$near": 2}})
 
     def test_a_search_as_of_a_past_time_returns_the_text_of_that_time(self, memory: Any, user: str) -> None:
-        """What was known at a time, as it was said then."""
         entry = memory.add("lives in Graz", user=user)
         memory.update(entry.id, text="lives in Wien")
         (hit,) = memory.search("lives in", user=user, as_of=entry.updated.isoformat())
@@ -156,7 +155,6 @@ class Remembers:
         assert memory.search("lives in", user=user, as_of=today.date() - timedelta(days=1)) == []
 
     def test_guarantee_7_forgetting_a_user_erases_their_data_for_every_agent(self, memory: Any, user: str) -> None:
-        """Whatever which agent knows, and what was said; others keep theirs."""
         memory.add("likes tea", user=user)
         memory.add("likes tea", user=user, agent="planner", key="tea")
         memory.conversation("Monday", user=user).add("user", "hello")
@@ -172,7 +170,7 @@ class Remembers:
             memory.forget(user="nobody")
 
     def test_many_memories_are_added_in_one_call(self, memory: Any, user: str) -> None:
-        """More than one request takes, each with what `add` takes, returned in their order; a wrong one is refused."""
+        """The batch needs several requests, and the results keep their order."""
         many = [{"text": f"fact {n}", "key": f"k{n}", "metadata": {"n": n}} for n in range(130)]
         added = memory.add_many([*many, {"text": "a plan", "agent": "planner"}], user=user)
         assert [entry.text for entry in added] == [*(one["text"] for one in many), "a plan"]
@@ -187,7 +185,7 @@ class Remembers:
         assert len(memory.list(user=user, limit=200)) == 131
 
     def test_one_conflict_in_a_batch_does_not_stop_the_other_memories(self, memory: Any, user: str) -> None:
-        """It is raised, and the others are kept. Of two with the same key, the later one counts."""
+        """The conflict is raised after the others are stored. For duplicate keys, the later item wins."""
         memory.add("likes tea", user=user, key="drink")
         some = [{"text": "a"}, {"text": "likes gin", "key": "drink", "expected": 0}, {"text": "b", "key": "k"}]
         with pytest.raises(Conflict) as refused:
@@ -196,7 +194,7 @@ class Remembers:
         assert sorted(entry.text for entry in memory.list(user=user)) == ["a", "c", "likes tea"]
 
     def test_conversations_are_listed(self, memory: Any, user: str) -> None:
-        """The one with the newest message first; those of others are not there."""
+        """The most recently active conversation comes first."""
         for name, agent in (("Monday", "assistant"), ("Tuesday", "assistant"), ("Monday", "planner")):
             memory.conversation(name, user=user, agent=agent).add("user", "hello")
         memory.conversation("Monday", user=user).add("assistant", "hi")
@@ -213,7 +211,7 @@ class Remembers:
         assert memory.conversations(user=user, agent="planner") == []
 
     def test_a_conversation_keeps_its_order(self, memory: Any, user: str) -> None:
-        """Messages are numbered; the last ones come alone; a name may have any characters."""
+        """Conversation names may contain any characters."""
         talk = memory.conversation("Monday / 9:00 ☕?", user=user)
         assert talk.messages() == []
         first = talk.add("user", "Where is my order?")
@@ -228,7 +226,6 @@ class Remembers:
             talk.delete()
 
     def test_an_imported_message_keeps_its_original_time(self, memory: Any, user: str) -> None:
-        """It keeps the time that it had."""
         talk = memory.conversation("old", user=user)
         (message,) = talk.add_many([{"role": "user", "text": "hi", "created": "2020-02-03T04:05:06Z"}])
         assert message.created == datetime(2020, 2, 3, 4, 5, 6, tzinfo=UTC)
@@ -255,6 +252,5 @@ class Remembers:
         assert memory.list(user=user) == []
 
     def test_an_unknown_role_is_rejected_with_the_valid_roles(self, memory: Any, user: str) -> None:
-        """A wrong one is refused, with those that there are."""
         with pytest.raises(Invalid, match="assistant, system"):
             memory.conversation("x", user=user).add("robot", "hi")

@@ -1,4 +1,4 @@
-"""A language model that says what a test wants: a server of our own that speaks OpenAI's protocol."""
+"""A scripted language model: a local server that speaks OpenAI's protocol."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ Reply = Callable[[BaseHTTPRequestHandler], None]
 
 
 class Model:
-    """Remembers what it was asked, and answers with `says`: memories, or whatever writes an answer.
+    """Records its requests, and answers with `says`: a list of memories, or a function that writes the response.
 
-    One that `passes_controls` answers those questions correctly and unnoticed, whatever `says` is.
+    With `passes_controls`, it answers control questions correctly without recording them, regardless of `says`.
     """
 
     def __init__(self, *, passes_controls: bool = False) -> None:
-        """Find nothing until told otherwise."""
+        """Return no memories by default."""
         self.url = ""
         self.passes_controls = passes_controls
         self.asked: list[tuple[dict[str, str], dict[str, Any]]] = []
@@ -31,7 +31,7 @@ class Model:
         self.before: Callable[[], None] = lambda: None
 
     def reset(self):
-        """Take notes, and forget what was asked."""
+        """Switch to `take_notes`, and clear the recorded requests."""
         self.asked, self.says, self.before = [], take_notes, lambda: None
         return self
 
@@ -116,13 +116,13 @@ def chat(handler, text="Noted."):
 
 
 def said(handler: BaseHTTPRequestHandler, content: object, finish_reason: str = "stop") -> None:
-    """Write what a model has said as the protocol has it."""
+    """Write a chat completion with this content."""
     choice = {"message": {"role": "assistant", "content": content}, "finish_reason": finish_reason}
     written(handler, 200, json.dumps({"choices": [choice], "usage": {"total_tokens": TOKENS}}).encode())
 
 
 def written(handler: BaseHTTPRequestHandler, status: int, body: bytes, **headers: str) -> None:
-    """Write any answer."""
+    """Write a raw response."""
     handler.send_response(status)
     for name, value in {"content-length": str(len(body)), **headers}.items():
         handler.send_header(name, value)
@@ -141,7 +141,7 @@ def serving(*, passes_controls: bool = False) -> Iterator[Model]:
             return
         try:
             model.answer(request)
-        except OSError:  # who asked has gone
+        except OSError:  # the client has disconnected
             request.close_connection = True
 
     with served(answer) as url:

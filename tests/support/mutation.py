@@ -1,4 +1,4 @@
-"""Change a sample by chance."""
+"""Random mutation of test samples."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PIECES = [
 
 
 def changed(raw: bytes, chance: random.Random) -> bytes:
-    """Return a sample after some accidents: bytes lost, doubled, put elsewhere, or others between them."""
+    """Return a sample with random bytes deleted, duplicated, moved or inserted."""
     text = bytearray(raw)
     for _ in range(chance.randrange(1, 5)):
         at, end = sorted(chance.randrange(len(text) + 1) for _ in range(2))

@@ -27,7 +27,10 @@ class NetworkPath:
         threading.Thread(target=self._accept, daemon=True).start()
 
     def cut(self, *, late=False):
-        """Pass nothing on. A connection that is used meanwhile stays dead, or with `late` delivers all at `heal`."""
+        """Stop forwarding.
+
+        A connection used during the cut stays dead, or with `late` delivers everything at `heal`.
+        """
         self._delivers_late = late
         self._whole.clear()
         self.cut_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""A tenant in which a restricted caller tries every request with Bob's names and ids, and what must stay as it is."""
+"""A restricted caller tries every request with Bob's names and ids, and his data must stay unchanged."""
 
 import json
 import uuid
@@ -14,7 +14,7 @@ from tests.support.waiting import until
 FORMS = list_forms()
 GROUPS = sorted({form.group for form in FORMS})
 SECRET = "walnuts"
-"""A word in all that Bob has stored."""
+"""A word that occurs in all of Bob's data."""
 DUE = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
 EVENT = {"body": {"content": "I grow tomatoes."}, "emitter": {"type": "agent", "id": "bob"}, "type": "message"}
 """The worker takes this for Bob's words in a session of which he is the participant."""

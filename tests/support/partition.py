@@ -20,7 +20,6 @@ class Partition:
     """A sequencer with its command log."""
 
     def __init__(self, rules: Rules | None = None, *, partition: int = 0, partitions: int = 1) -> None:
-        """Begin empty."""
         state = State(MemorySnapshot(KEY))
         self.sequencer = Sequencer(state, rules or Rules(), partition=partition, partitions=partitions)
         self.said = 0

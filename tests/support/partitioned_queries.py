@@ -20,13 +20,12 @@ from tests.support.doubles.store import MemoryStore
 
 
 class Deployment:
-    """A log and its views in so many partitions; each command has the same time in every deployment.
+    """A log and its views on `partitions` partitions. Command times are the same in every deployment.
 
-    With `ties`, some commands come at the same time, which only several partitions can tell.
+    With `ties`, some commands share a timestamp, which can happen only across partitions.
     """
 
     def __init__(self, partitions: int, *, ties: bool) -> None:
-        """Start empty."""
         self.n = partitions
         self.ties = ties
         self.now = 1_000_000
@@ -38,7 +37,7 @@ class Deployment:
         self.workers: dict[int, tuple[SequencerLoop, Projector]] = {}
 
     async def say(self, command: Command, tenant: str = "acme") -> None:
-        """Have a command decided and projected."""
+        """Decide and project a command."""
         self.said += 1
         self.now += 0 if self.ties and self.said % 3 else 10
         slot = slot_of_command(tenant, f"c{self.said}", command) or 0

@@ -1,4 +1,4 @@
-"""A log in memory with the real sequencers and projectors on it: what is said becomes facts, and facts become views."""
+"""An in-memory log with the real sequencers and projectors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MORE = 1_000_000
 
 
 class Pipeline:
-    """One log, one store, and on each partition a sequencer and a projector; the same each time."""
+    """One log and one store, with a sequencer and projector per partition. It is deterministic."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class Pipeline:
         tick: int = TICK,
         log: type[MemoryLog] = MemoryLog,
     ) -> None:
-        """Begin empty; the clock goes `tick` µs with each command."""
+        """The clock advances by `tick` µs per command."""
         self.partitions = partitions
         self.now = NOON
         self.log = log(lambda: self.now, partitions=partitions, marker=marker)
@@ -52,19 +52,19 @@ class Pipeline:
         return SequencerLoop(self.log, lambda: self.snapshots[partition], Rules(), partition, self.partitions)
 
     def say(self, *commands: Command, tenant: str = "acme") -> str:
-        """Have commands decided, which must all be accepted; return the id that is new with the last."""
+        """Decide commands, and return the id created by the last, which must be accepted."""
         result = [self.decide(command, tenant) for command in commands][-1]
         assert isinstance(result, Accepted), result
         return result.facts[0].subject.rpartition("/")[2]
 
     def ask(self, command: Command, tenant: str = "acme") -> Rejected:
-        """Have a command decided, which must be refused."""
+        """Decide a command that must be rejected."""
         result = self.decide(command, tenant)
         assert isinstance(result, Rejected), result
         return result
 
     def record(self, command: Command, tenant: str = "acme") -> CommandRecord:
-        """Return the record of a command, the next one."""
+        """Return the record for the next command."""
         self._said, self.now = self._said + 1, self.now + self._tick
         identifier = f"command-{self._said}"
         slot = slot_of_command(tenant, identifier, command) or 0
@@ -90,5 +90,5 @@ class Pipeline:
         return asyncio.run(self.log.facts(partition, 0, _MORE))
 
     def fresh_state(self) -> State:
-        """Return a state that knows nothing yet."""
+        """Return an empty state."""
         return State(MemorySnapshot(KEY))

@@ -1,4 +1,4 @@
-"""A small HTTP front on qdrant-client's local mode, which several processes can share where no Qdrant can be had.
+"""An HTTP front for qdrant-client's local mode, so processes can share it when no Qdrant server is available.
 
 It imitates one limit of strict mode, and a number of shards. It has only the routes that the adapter calls, and
 passes the adapter's contract suite. Each write is in its folder before it is answered, so it can be killed like a

@@ -1,9 +1,9 @@
-"""Qdrant for tests: a server that is named, else one in a container, else qdrant-client's imitation ("local mode").
+"""Qdrant for tests: a configured server, else a container, else qdrant-client's local mode.
 
 `MNEMOLOG_TEST_QDRANT` names a running server, `MNEMOLOG_TEST_QDRANT_BINARY` a program that tests may start, kill and
 start again. Without one, processes share the local mode through `qdrant_front.py`.
 
-A run says at its end which it used; what needs a server and has none is skipped with the reason.
+Each run reports which one it used, and skips tests that need a missing server.
 """
 
 from __future__ import annotations
@@ -45,10 +45,9 @@ Result = TypeVar("Result")
 
 
 class QdrantServer:
-    """A server of a test's own, in a folder of its own, on loopback."""
+    """A private Qdrant server on loopback, with its own folder."""
 
     def __init__(self) -> None:
-        """Start it."""
         self._program = self._find_program()
         self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-qdrant-"))
         self._ports = free_port(), free_port()
@@ -63,7 +62,7 @@ class QdrantServer:
         return [self._program]
 
     def start(self) -> None:
-        """Start it on what its folder holds, and wait until it answers."""
+        """Start the server on its existing files, and wait until it responds."""
         settings = {
             "QDRANT__SERVICE__HOST": "127.0.0.1",
             "QDRANT__SERVICE__HTTP_PORT": str(self._ports[0]),
@@ -108,7 +107,7 @@ class QdrantServer:
 
 
 class QdrantFront(QdrantServer):
-    """The same with qdrant-client's local mode behind an HTTP front."""
+    """A stand-in server: qdrant-client's local mode behind an HTTP front."""
 
     def _find_program(self) -> str:
         return "an HTTP front on qdrant-client's local mode"
@@ -119,7 +118,7 @@ class QdrantFront(QdrantServer):
 
 
 class QdrantContainer(QdrantServer):
-    """The same in a container."""
+    """A Qdrant server in a container."""
 
     def __init__(self) -> None:
         self.url, self._container = containers.start_qdrant()
@@ -138,7 +137,7 @@ class QdrantContainer(QdrantServer):
 
 
 def start_own() -> QdrantServer:
-    """Return a server of the caller's own; skip where there is none."""
+    """Start a private server, or skip if none is available."""
     return QdrantContainer() if containers.REQUIRED else QdrantServer()
 
 
@@ -147,7 +146,7 @@ def _can_start_server() -> bool:
 
 
 def killable() -> QdrantServer:
-    """Return a server of the caller's own, or the front where there is no program to start."""
+    """Start a private server, or the front if Qdrant is not installed."""
     return start_own() if _can_start_server() else QdrantFront()
 
 
@@ -160,7 +159,7 @@ def _start_shared_front() -> str:
 
 @cache
 def named() -> str:
-    """Return the URL of the one server of the whole run that the environment names; empty where it names none."""
+    """Return the URL of the shared server that the environment configures, or an empty string."""
     if url := os.environ.get(NAMED):
         note_server("Qdrant", f"the server that {NAMED} names")
         return url
@@ -173,7 +172,7 @@ def named() -> str:
 
 @cache
 def _contained() -> tuple[str, str]:
-    """Return the URL of a server in a container, or nothing and why there is none."""
+    """Return a container's URL, or an empty string and the reason."""
     try:
         url = containers.qdrant()
     except containers.NotHad as error:
@@ -184,7 +183,7 @@ def _contained() -> tuple[str, str]:
 
 
 def shared_server() -> str:
-    """Return the URL of one server for the whole run, which nobody kills; skip where there is none."""
+    """Return the URL of the run's shared server, or skip if none is available."""
     if url := named():
         return url
     url, why = _contained()
@@ -192,7 +191,7 @@ def shared_server() -> str:
 
 
 def local_client() -> AsyncQdrantClient:
-    """Return the imitation of an empty server, in memory."""
+    """Return an empty in-memory client in local mode."""
     note_server("Qdrant", "qdrant-client's local mode")
     return AsyncQdrantClient(location=":memory:")
 
@@ -205,12 +204,12 @@ def open_client(kind: str) -> AsyncQdrantClient:
 
 
 def collection(model: str, dimension: int) -> Collection:
-    """Return the collection of a deployment that nobody else has."""
+    """Return a collection with a unique name."""
     return Collection(f"test-{uuid.uuid4().hex}", model, dimension)
 
 
 async def versions(client: AsyncQdrantClient, where: Collection, page_size: int = 50_000) -> dict[str, int]:
-    """Return the ids and versions of all memories in a collection; of none where it is away, or there is none yet."""
+    """Return the ids and versions of a collection's memories, or nothing if it is unavailable or missing."""
     named = models.Filter(must_not=[models.IsEmptyCondition(is_empty=models.PayloadField(key="owner"))])
     versions_by_id: dict[str, int] = {}
     offset = None
@@ -229,13 +228,12 @@ async def versions(client: AsyncQdrantClient, where: Collection, page_size: int 
 
 
 class OwnLoop:
-    """Port `Vectors` on an adapter that belongs to one loop, for tests that call from any: the loop has a thread here.
+    """A `Vectors` wrapper that runs its adapter's event loop in a thread, so any loop can call it.
 
     Closing it removes the deployment's collection.
     """
 
     def __init__(self, client: AsyncQdrantClient, where: Collection) -> None:
-        """Take a client, and the collection to fill and to remove."""
         self.client = client
         self.where = where
         self.inner = QdrantVectors(client, where)
@@ -244,49 +242,39 @@ class OwnLoop:
         self._thread.start()
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Run something on the loop that the client belongs to."""
+        """Run a coroutine on the client's loop."""
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     async def checkpoint(self, partition: int) -> int | None:
-        """Pass on."""
         return self.run(self.inner.checkpoint(partition))
 
     async def load_checkpoint(self, partition: int) -> Any:
-        """Pass on."""
         return self.run(self.inner.load_checkpoint(partition))
 
     async def discard(self, partition: int, partitions: int) -> None:
-        """Pass on."""
         self.run(self.inner.discard(partition, partitions))
 
     async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Any) -> None:
-        """Pass on."""
         self.run(self.inner.apply(partition, points, gone, checkpoint))
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
     ) -> Sequence[VectorHit]:
-        """Pass on."""
         return self.run(self.inner.search(scope, vector, top, among))
 
     async def compare_messages(self, *arguments: Any) -> Any:
-        """Pass on."""
         return self.run(self.inner.compare_messages(*arguments))
 
     async def count_messages(self, scope: Scope) -> int:
-        """Pass on."""
         return self.run(self.inner.count_messages(scope))
 
     async def read_tokens(self, identifiers: Sequence[str]) -> Any:
-        """Pass on."""
         return self.run(self.inner.read_tokens(identifiers))
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Pass on."""
         return self.run(self.inner.find_stored(identifiers))
 
     async def count(self) -> int:
-        """Pass on."""
         return self.run(self.inner.count())
 
     async def close(self) -> None:

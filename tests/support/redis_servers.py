@@ -43,17 +43,18 @@ def version(program: str) -> str:
 
 
 class RedisServer:
-    """A server of a test's own, with an append-only file, on a Unix socket in a folder of its own."""
+    """A private Redis server with an append-only file, on a Unix socket in its own folder."""
 
     name = "Redis"
 
     def __init__(self, *settings: str, port: int = 0) -> None:
-        """Start it, with further settings of its command line."""
+        """Start the server with extra command line settings."""
         try:
             program = redis_program()
         except CannotStart as error:
             skip_or_fail(f"no Redis to start: {error}")
-        self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-redis-"))  # short: a socket's path has 107 bytes
+        # Kept short, because socket paths are limited to 107 bytes.
+        self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-redis-"))
         self._socket = self.folder / "s"
         self.command = [str(program), "--port", str(port), "--unixsocket", str(self._socket)]
         self.command += ["--dir", str(self.folder)]
@@ -62,7 +63,7 @@ class RedisServer:
         self.start()
 
     def start(self) -> None:
-        """Start it on what its folder holds, and wait until it answers."""
+        """Start the server on its existing files, and wait until it responds."""
         note_server(self.name, f"{self.command[0]}, version {version(self.command[0])}, started here")
         log = (self.folder / "log").open("ab")
         self._process = subprocess.Popen(self.command, stdout=log, stderr=log)
@@ -76,7 +77,7 @@ class RedisServer:
         skip_or_fail(f"{self.name} does not start: {(self.folder / 'log').read_text()[-500:]}")
 
     def ask(self, *words: str) -> str:
-        """Send one command, apart from any client, and return the first line of the answer; empty if nobody answers."""
+        """Send one command over a raw socket. Return the reply's first line, or an empty string on failure."""
         with socket.socket(socket.AF_UNIX) as line:
             line.settimeout(10)
             try:
@@ -88,7 +89,6 @@ class RedisServer:
 
     @property
     def pid(self) -> int:
-        """The process id."""
         return self._process.pid
 
     def kill(self) -> None:
@@ -102,7 +102,7 @@ class RedisServer:
         self.start()
 
     def flush(self) -> None:
-        """Lose everything."""
+        """Delete all data."""
         assert self.ask("FLUSHALL") == "+OK"
 
     def remove(self) -> None:
@@ -133,7 +133,7 @@ class KvrocksServer(RedisServer):
 
 @cache
 def shared_kvrocks() -> str:
-    """Return the URL of one Kvrocks for the whole run, which nobody kills or flushes; skip where there is none."""
+    """Return the URL of the run's shared Kvrocks, which is never killed or flushed. Skip if unavailable."""
     server = KvrocksServer()
     atexit.register(server.remove)
     return server.url
@@ -141,7 +141,7 @@ def shared_kvrocks() -> str:
 
 @cache
 def shared_redis() -> str:
-    """Return the URL of one server for the whole run, which nobody kills or flushes; skip where there is none."""
+    """Return the URL of the run's shared Redis, which is never killed or flushed. Skip if unavailable."""
     if named := os.environ.get(NAMED):
         note_server("Redis", f"the server that {NAMED} names")
         return named
@@ -190,7 +190,7 @@ def run_nodes() -> Iterator[dict[int, RedisServer]]:
 
 @cache
 def shared_cluster() -> str:
-    """Return the URL of one cluster for the whole run, in which nobody moves a slot."""
+    """Return the URL of the run's shared cluster, whose slots never move."""
     stack = ExitStack()
     atexit.register(stack.close)
     return stack.enter_context(run_cluster())

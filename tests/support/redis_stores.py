@@ -1,4 +1,4 @@
-"""Redis stores for tests: each in a corner of its own of a server."""
+"""Redis stores for tests, each in its own namespace."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tests.support.redis_servers import shared_redis
 
 
 def forged(row, **fields):
-    """Return a stored row with other fields."""
+    """Return a stored row with some fields replaced."""
     return pack_row("key", unpack_fields(row, "key") | fields, unpack_places(row))
 
 
 class Corner:
-    """A deployment's name that nobody else uses, and what lies under it."""
+    """A unique key namespace on a Redis server."""
 
     def __init__(self, url: str | None = None) -> None:
-        """Take a server, the shared one if none is named."""
+        """Use the shared server by default."""
         self.url = url or shared_redis()
         self.app = f"test-{uuid.uuid4().hex}"
         self._opened: list[RedisTransport | RedisStore] = []
@@ -34,7 +34,7 @@ class Corner:
         return opened
 
     def wire(self) -> RedisTransport:
-        """Return a way to the server."""
+        """Return a new transport to the server."""
         opened = RedisTransport(client.connect(self.url))
         self._opened.append(opened)
         return opened
@@ -45,7 +45,6 @@ class Corner:
             await self._opened.pop().close()
 
     def versions(self) -> RedisVersions:
-        """Return the versions."""
         return RedisVersions(self.wire(), self.app)
 
     async def keys(self, version: str = "*") -> list[str]:
@@ -57,11 +56,11 @@ class Corner:
         await self._each_node(f"{self.app}:*", "UNLINK")
 
     async def _each_node(self, pattern: str, what: str) -> list[bytes]:
-        """Find keys on every node, of which a cluster has several, and remove them there if told so."""
+        """Find keys on every cluster node, and optionally remove them."""
         wire, found = self.wire(), list[bytes]()
         spread = [PartitionKeys(self.app, "1", partition).checkpoint for partition in range(16)]
         for key in spread:
-            await wire.ask(("GET", key))  # so it is known which node has it
+            await wire.ask(("GET", key))  # so the client learns which node has it
         for node in wire.nodes(spread):
             async with wire.link(node) as link:
                 (keys,) = await link.ask(("KEYS", pattern))
@@ -73,10 +72,9 @@ class Corner:
 
 
 class PassingRedisStore(RedisStore):
-    """A store of an empty log, which clears its corner when it is closed."""
+    """A store for an empty log, which clears its namespace when closed."""
 
     def __init__(self, url: str | None = None) -> None:
-        """Open it, on the shared server if none is named."""
         self.corner = Corner(url)
         super().__init__(client.connect(self.corner.url), app=self.corner.app)
         self.expect(0, 0)

@@ -1,4 +1,4 @@
-"""What a long run tells while it runs: each failure at once, and the cost of each test.
+"""Progress reports for long runs: immediate failures, and the cost of each test.
 
 `--timings FILE` gets a line for each test: CPU seconds, waiting seconds and its id. The CPU time includes
 the child processes that have ended, so a shared server counts for the test after which it stops. The run then

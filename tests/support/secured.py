@@ -1,4 +1,4 @@
-"""Servers that let nobody in without TLS and a login: Kafka (SASL over TLS) and Redis (TLS, an ACL user)."""
+"""Servers that require TLS and a login: Kafka with SASL, and Redis with an ACL user."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.used_servers import note_server
 from tests.support.waiting import until
 
 USER, PASSWORD = "mnemolog", 'two words: "a/b@c#%d"'
-"""A password with what a URL or a file of settings may stumble over."""
+"""A password with characters that could break a URL or a settings file."""
 _PLAIN = "a-password"
 PASSWORDS = {USER: _PLAIN} | {
     role: f"{role}-password"
@@ -38,16 +38,16 @@ PASSWORDS = {USER: _PLAIN} | {
         "auditor",
     )
 }
-"""Of Kafka's users: the first may do everything, the others what they are given a rule for."""
+"""Kafka's users. The first is a superuser, and the others need ACLs."""
 _RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": f"User:{USER};User:ANONYMOUS",  # the latter is the broker itself, at its controller
+    "super.users": f"User:{USER};User:ANONYMOUS",  # ANONYMOUS is the broker's connection to its controller
 }
 
 
 @dataclass(frozen=True)
 class Secured:
-    """Both servers, and what opens them."""
+    """Both servers and their credentials."""
 
     authority: Authority
     stranger: Authority
@@ -57,13 +57,13 @@ class Secured:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """The settings that lead to both, as a file of settings has them."""
+        """The connection settings for both servers."""
         return {**self.kafka.settings, **self.redis}
 
 
 @contextlib.contextmanager
 def started(folder: Path) -> Iterator[Secured]:
-    """Start both on certificates of their own; skip with the reason where one cannot be had."""
+    """Start both servers with new certificates, or skip with the reason."""
     authority, stranger = Authority(folder), Authority(folder, "strangers")
     server, client = authority.server(), authority.client()
     try:
@@ -97,7 +97,7 @@ def started(folder: Path) -> Iterator[Secured]:
 
 @contextlib.contextmanager
 def _redis(folder: Path, server: Pair, authority: Authority) -> Iterator[str]:
-    """Start a Redis that speaks TLS alone, asks for a client's certificate, and knows one user; gives its URL."""
+    """Start a TLS-only Redis that requires a client certificate and has one user. Yield its URL."""
     port = free_port()
     home = folder / "redis"
     home.mkdir()

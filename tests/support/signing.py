@@ -1,4 +1,4 @@
-"""Keys and grants of made-up seeds, and records that they sign: the same each time."""
+"""Deterministic keys, grants and signed records."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def granted(
 def signed(
     envelope: Envelope, *, key: SigningKey = AGENT, grant: str | None = None, time: int = NOON - SECOND, **headers: Any
 ) -> CommandRecord:
-    """Return a command's record, signed at a time; further `headers` replace what the signature has covered."""
+    """Return a command's record, signed at a given time. `headers` override the signed ones."""
     record = encode_command(envelope)
     grant = granted(tenant=envelope.tenant, actor=envelope.actor) if grant is None else grant
     proven = signed_headers(key, grant, record.headers, record.value or b"", to_text(time))

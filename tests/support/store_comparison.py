@@ -12,7 +12,7 @@ from tests.support.simulation.clients import TENANTS
 
 
 async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, partitions: int) -> None:
-    """Expect the same rows, pages, counts and checkpoints, and nothing else in Redis."""
+    """Assert equal rows, pages, counts and checkpoints, and no extra keys in Redis."""
     keys = 0
     for p in range(partitions):
         rows, places = memory.all_rows.get(p, {}), memory.all_places.get(p, {})
@@ -35,7 +35,7 @@ async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, par
 
 
 async def same_answers(redis: StoreQueries, memory: StoreQueries) -> None:
-    """Expect the same answers to what the faces ask."""
+    """Assert equal answers to the APIs' queries."""
     for tenant in TENANTS:
         for wanted in (Filter(), Filter(agent="bot"), Filter(invoker="ann"), Filter(contains=(Match("content", "e"),))):
             for skip, limit in ((0, None), (0, 3), (2, 5)):

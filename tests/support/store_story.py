@@ -13,7 +13,7 @@ from mnemolog.domain.values.view_ops import Op
 
 
 def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine, and close the store that it was given, on a loop of its own."""
+    """Run an async test in its own event loop, and close its store."""
 
     async def told(*args: Any, **kwargs: Any) -> None:
         try:
@@ -30,7 +30,7 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def at(offset: int) -> Checkpoint:
-    """Return a checkpoint; the position goes along with the offset."""
+    """Return a checkpoint whose position is derived from the offset."""
     return Checkpoint(offset, Position(0, offset // 2))
 
 

@@ -1,4 +1,4 @@
-"""What a person can do to a message while a model is writing."""
+"""Ways to withdraw a message while a model is generating."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ class Block:
     shown: str | None
 
     def is_shown(self, printed):
-        """Tell whether the page shows this output. `curl` does not end its last line."""
+        """Return whether the page shows this output. `curl` does not end its last line."""
         return self.shown is None or bool(matches(self.shown.removesuffix("\n"), printed.removesuffix("\n")))
 
 
@@ -117,7 +117,7 @@ class Terminal:
     def type(self, script):
         """Run the lines of a script, which must all succeed; return their output."""
         if not re.search(r"mnemolog(-verify)? ", script):
-            return self._run_in_shell(script)  # whole, as a quotation may span lines
+            return self._run_in_shell(script)  # as one script, because a quoted string may span lines
 
         printed = ""
         for line in join_lines(script):

@@ -1,4 +1,4 @@
-"""People whom several agents know, on the real sequencers and views."""
+"""Users known to several agents, on the real sequencers and views."""
 
 from __future__ import annotations
 
@@ -18,10 +18,9 @@ from tests.support.sample_commands import (
 
 
 class Town(Pipeline):
-    """Ann with four agents, a space of her own, a session in the support's, and one of Bob's in which she spoke."""
+    """Ann has four agents, her own space, a session in the support space, and a message in Bob's session."""
 
     def __init__(self) -> None:
-        """Say all that."""
         super().__init__(2)
         for agent in ("planner", "coach", "cook", "clerk"):
             self.say(add_memory(f"{agent} knows ann", agent=agent), add_message("hello", agent=agent))

@@ -1,4 +1,4 @@
-"""The last lines of a run say which servers it has used, in whichever of its processes.
+"""Report at the end of a run which servers its processes used.
 
 PYTEST_DONT_REWRITE: helpers import this plugin before pytest does.
 """

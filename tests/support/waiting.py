@@ -39,7 +39,7 @@ async def until_async(ask, pause: float = 0.02, *, accept=bool, timeout: float =
 
 
 def is_empty(answer) -> bool:
-    """Accept an answer once nothing is left of it."""
+    """Return whether an answer is empty."""
     return not answer
 
 

@@ -1,4 +1,4 @@
-"""Small web servers of our own, for tests that need somebody at the other end."""
+"""Small local web servers for tests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 
 class WebRequest(BaseHTTPRequestHandler):
-    """A request, which a test answers. It leaves no line in the log."""
+    """A request for a test to answer, with logging disabled."""
 
     def said(self) -> bytes:
         """Return the body of the request."""
@@ -28,12 +28,12 @@ class WebRequest(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: Any) -> None:
-        """Say nothing."""
+        """Suppress logging."""
 
 
 @contextmanager
 def served(answer: Callable[[WebRequest], None], tls: ssl.SSLContext | None = None) -> Iterator[str]:
-    """Answer GET and POST on a free port of this machine, and give the address."""
+    """Serve GET and POST on a free local port, and yield the URL."""
     answering = type("Answering", (WebRequest,), {"do_GET": answer, "do_POST": answer})
     server = ThreadingHTTPServer(("127.0.0.1", 0), answering)
     if tls:

@@ -1,4 +1,4 @@
-"""Finish turns with all that the real clients return, and write texts.json: finish_turns.py MEMORY TOKEN APIS.
+"""Finish turns with each real client's replies, and write texts.json: finish_turns.py MEMORY TOKEN APIS.
 
 It runs in the environment of `requirements.txt`. Each client is given the scripted server's address and a made-up key.
 """

@@ -1,4 +1,4 @@
-"""A server on loopback that gives one answer, after a thought, in the wire format of each model API.
+"""A local server that returns one answer with reasoning, in each model API's wire format.
 
 A request with tools gets calls instead, unless it has their result.
 """

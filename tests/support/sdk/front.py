@@ -1,4 +1,4 @@
-"""One address in front of several servers, as a load balancer has it: each connection goes to the next one in turn."""
+"""A round-robin TCP load balancer for several servers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _CHUNK = 1 << 16
 
 @contextlib.contextmanager
 def front(urls: Sequence[str]) -> Iterator[str]:
-    """Forward connections until the end; gives the address."""
+    """Forward connections, and yield the address."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         stop, loops = asyncio.Event(), list[asyncio.AbstractEventLoop]()
         thread = threading.Thread(target=lambda: asyncio.run(_serve(listening, urls, stop, loops)), name="front")
@@ -52,7 +52,7 @@ async def _forward(
 ) -> None:
     try:
         there, here = await asyncio.open_connection(host, port)
-    except OSError:  # a server that is not there: its caller sees that the connection ends
+    except OSError:  # the server is down, so the caller sees a closed connection
         writer.close()
         return
     try:

@@ -1,6 +1,6 @@
-"""Raw HTTP, for what the SDKs would never send, and the rules that every answer keeps.
+"""A raw HTTP client for requests that the SDKs never send, which validates every response.
 
-Beside it, two helpers for where the annotations of the DataRobot SDK say something else than what it does.
+It also has two helpers for inaccurate type annotations in the DataRobot SDK.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ Clients = Callable[..., AgentMemoryClient]
 """Makes a SAP client: `(credentials, on=server, subscriber=…, **config)`."""
 
 Connect = Callable[..., RESTClientObject]
-"""Makes the DataRobot SDK speak for a user: `(tenant, user="ann", **options)`."""
+"""Connects the DataRobot SDK as a user: `(tenant, user="ann", **options)`."""
 
 NATIVE = ("/memories", "/conversations", "/people", "/mcp", "/messages", "/context", "/undo", "/forget", "/index")
 NATIVE += ("/events", "/sessions")
-"""How the paths of the native face begin, whose errors are problems (RFC 9457)."""
+"""Path prefixes of the native API, whose errors follow RFC 9457."""
 RETRIED = {413, 429, 502, 503, 504}
-"""Statuses that the DataRobot SDK repeats ten times, POST included."""
+"""Statuses that the DataRobot SDK retries ten times, even for POST."""
 
 
 class Http:
-    """A client that checks each answer against the rules for every response as it comes in."""
+    """A client that validates every response."""
 
     def __init__(self, base: str, headers: dict[str, str]) -> None:
-        """Take the address that paths are put behind as they stand, and headers for each request."""
+        """Take the base URL, to which paths are appended verbatim, and default headers."""
         self.base = base
         self.headers = headers
         self._http = httpx.Client(trust_env=False, timeout=60, verify=create_ssl_context(base))
@@ -58,24 +58,20 @@ class Http:
         return answer
 
     def get(self, path: str, **options: Any) -> httpx.Response:
-        """Send a GET."""
         return self.send("GET", path, **options)
 
     def post(self, path: str, body: Any = None, **options: Any) -> httpx.Response:
-        """Send a POST."""
         return self.send("POST", path, body, **options)
 
     def patch(self, path: str, body: Any = None, **options: Any) -> httpx.Response:
-        """Send a PATCH."""
         return self.send("PATCH", path, body, **options)
 
     def delete(self, path: str, **options: Any) -> httpx.Response:
-        """Send a DELETE."""
         return self.send("DELETE", path, **options)
 
 
 def check(answer: httpx.Response) -> None:
-    """Hold an answer against the rules that no response may break."""
+    """Check a response against the rules for all responses."""
     said = f"{answer.request.method} {answer.request.url} → {answer.status_code} {answer.text[:500]}"
     assert answer.status_code not in range(300, 400), said
     if answer.status_code == 204 or answer.request.method == "HEAD":
@@ -90,7 +86,7 @@ def check(answer: httpx.Response) -> None:
 
 
 def check_error(answer: httpx.Response) -> None:
-    """Hold an error against the shape of its face: both SDKs read theirs, and only theirs."""
+    """Check that an error has its API's format, because each SDK reads only its own."""
     body, path = answer.json(), answer.request.url.path
     if path.startswith("/api/v2"):
         assert answer.status_code not in RETRIED, answer.text
@@ -109,14 +105,14 @@ def check_error(answer: httpx.Response) -> None:
 
 
 def known(field: Given | None) -> Given:
-    """Return a field that the server fills: by the DataRobot SDK's annotations every field may be without a value."""
+    """Assert that a field is set. The DataRobot SDK annotates every field as optional."""
     assert field is not None
     return field
 
 
 def disconnect() -> None:
-    """Let the DataRobot SDK speak for nobody, as it starts."""
-    set_client(None)  # type: ignore[arg-type]  # its annotation leaves out the None that it starts with
+    """Reset the DataRobot SDK to its disconnected state."""
+    set_client(None)  # type: ignore[arg-type]  # its annotation omits the initial None
 
 
 def bearer(token: str) -> dict[str, str]:
@@ -125,7 +121,7 @@ def bearer(token: str) -> dict[str, str]:
 
 
 def token_of(server: Server, credentials: Credentials, host: str = "") -> str:
-    """Return an access token, asked for as SAP's SDK does; `host` is the name that the server is called by."""
+    """Request an access token as SAP's SDK does. `host` overrides the server's host name."""
     form = {
         "grant_type": "client_credentials",
         "client_id": credentials.id,

@@ -1,4 +1,4 @@
-"""Clients of a simulation: random commands about what there is, was, or never was, some of them repeated."""
+"""Simulated clients that send random and repeated commands about existing, deleted or unknown items."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ class Clients:
         self.talking = self.dice.choice([0, 0, 0.9]) if self.may_be_late else 0
 
     def learn(self, fact: Fact) -> None:
-        """Remember what there is."""
+        """Record the ids in a fact."""
         self.learners.note(fact)
         match fact.payload:
             case MemoryAdded(agent=agent, invoker=user):
@@ -130,7 +130,7 @@ class Clients:
                 pass
 
     def speak(self) -> list[Said]:
-        """Say something: something new, a repeat of old, one thing twice, or several rivals at once."""
+        """Send a new command, a retry, a duplicate, or several competing commands."""
         roll = self.dice.random()
         if self.said and roll < 0.12:
             return [self._again(self.dice.choice(self.said[-30:]))]
@@ -157,7 +157,7 @@ class Clients:
         return self._sent(self._envelope(command, tenant, old.record.headers["ce_id"])) if command else self._sent(old)
 
     def _rival(self, first: Said) -> Said:
-        """Say the same under another id, as somebody would who saw the same state."""
+        """Send the same command under a new id, as a competing client would."""
         assert first.command is not None
         return self._sent(self._envelope(first.command, first.record.headers["tenant"], self._id()))
 
@@ -194,7 +194,7 @@ class Clients:
     # ---- what is said ------------------------------------------------------------------------------------------------
 
     def _pick(self, kind: str) -> tuple[str, str]:
-        """Choose something of a kind, mostly of the newest; sometimes nothing, or as a foreign tenant."""
+        """Pick an item of a kind, usually a recent one. Sometimes pick none, or use another tenant."""
         known = self.ids[kind]
         if not known or self.dice.random() < 0.03:
             return self.dice.choice(TENANTS), NOBODY
@@ -311,7 +311,7 @@ class Clients:
                 return tenant, None
 
     def _make_event(self, kind: str, tenant: str, owner: dict[str, str], text: str) -> tuple[str, Command]:
-        """Say what an agent publishes without waiting: a reply may name a question that is erased, or comes later."""
+        """Make an event that an agent publishes without waiting. A reply may name an erased or later question."""
         dice = self.dice
         if kind == "put":
             fields = {"text": text, "key": dice.choice(["k1", "k2"]), "expected": dice.choice([None, 0, 1, 2])}
@@ -352,7 +352,7 @@ class Clients:
         return tenant, Undo(target=target, parts=[{"message": message_of(subject), "withdrawn": dice.random() < 0.8}])
 
     def _forgetting(self, kind: str) -> tuple[str, Command]:
-        """Say what operators, the retention worker and extracting agents say."""
+        """Make a command from an operator, the retention worker or an extracting agent."""
         dice = self.dice
         sort: Any = dice.choice(["memory", "message"])
         match kind:

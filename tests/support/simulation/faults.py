@@ -1,4 +1,4 @@
-"""What goes wrong in a simulation: logs and stores that fail at a boundary, and the record of what really happened."""
+"""Fault injection for simulations: failing logs and stores, and a record of what really happened."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from mnemolog.domain.values.view_ops import Op
 
 
 class Crash(Exception):
-    """The process ends here; what it knew is gone."""
+    """The process dies here and loses its state."""
 
 
 @dataclass
 class History:
-    """What one partition's topics have ever held, whatever compaction and retention took away later."""
+    """Everything that one partition's topics ever contained, including compacted and expired records."""
 
     commands: list[CommandRecord] = field(default_factory=list)
     records: list[FactRecord] = field(default_factory=list)
@@ -25,7 +25,7 @@ class History:
     decided: int = 0
 
     def decide(self, transaction: Transaction) -> None:
-        """Note which command each outcome answers: one a command, in order."""
+        """Match outcomes to commands, one each and in order."""
         mine = [c for c in self.commands if self.decided <= c.offset < transaction.position.offset]
         named = [c for c in mine if c.headers.get("ce_id")]
         asked, answered = [c.headers["ce_id"] for c in named], [o.key for o in transaction.outcomes]
@@ -35,16 +35,15 @@ class History:
 
 
 class WatchedLog:
-    """A hold on a log that notes what happens, and whose commits fail when told: before they are made, or after."""
+    """A log handle that records activity, and whose commits can fail before or after taking effect."""
 
     def __init__(self, log: Any, histories: Sequence[History], fault: Callable[[], str]) -> None:
-        """Take the log, and what asks whether the next commit is to be `lost`, `unacknowledged` or ``."""
+        """`fault` returns the next commit's fault: `lost`, `unacknowledged` or an empty string."""
         self._log = log
         self._histories = histories
         self._fault = fault
 
     def __getattr__(self, name: str) -> Any:
-        """Reads and the rest are the log's."""
         return getattr(self._log, name)
 
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
@@ -55,14 +54,14 @@ class WatchedLog:
         return list(offsets)
 
     async def commit(self, partition: int, transaction: Transaction) -> int:
-        """Commit or fail; a fence is the log's own affair."""
+        """Commit, or inject a fault. Fencing is left to the log."""
         fault = self._fault()
         if fault == "lost":
             raise Crash(fault)
         before = await self._log.end(partition)
         end = await self._log.commit(partition, transaction)
         history = self._histories[partition]
-        # Not read back: what one transaction brings and erases, the embedded log has erased already.
+        # These are not read back, because the embedded log has already erased what this transaction erases.
         records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
         history.records += [replace(record, offset=before + n) for n, record in enumerate(records)]
         history.decide(transaction)
@@ -72,10 +71,9 @@ class WatchedLog:
 
 
 class Frozen:
-    """The facts of a log as they stand; enough of the port for whoever only reads facts."""
+    """A fixed list of facts, with only the log's methods for reading facts."""
 
     def __init__(self, records: Sequence[FactRecord]) -> None:
-        """Take the records of partition 0."""
         self._records = records
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
@@ -90,21 +88,19 @@ class Frozen:
 
 
 def frozen(records: Sequence[FactRecord]) -> Log:
-    """Return a log that holds these records and takes no more."""
+    """Return a read-only log of these records."""
     log: Any = Frozen(records)
     return log  # type: ignore[no-any-return]
 
 
 class FlakyStore:
-    """A store whose batches fail when told: before they are applied, or after."""
+    """A store whose batches can fail before or after being applied."""
 
     def __init__(self, store: Any, fault: Callable[[], str]) -> None:
-        """Take the store, and what asks for the next batch's fault."""
         self._store = store
         self._fault = fault
 
     def __getattr__(self, name: str) -> Any:
-        """Reads are the store's."""
         return getattr(self._store, name)
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:

@@ -48,7 +48,7 @@ class ForgettingWorld(World):
             await self.finish()
 
     async def stir(self):
-        """Let one thing happen. The clock jumps both ways, so that nothing can rely on it."""
+        """Perform one random action. The clock jumps both ways, so nothing can rely on it."""
         self.now += self.dice.choice([0, 0, 1_000, 60_000_000, -60_000_000])
         usual = [self.write, self.write, self.decide, self.project]
         faults = [self.decide_and_crash, self.take_over, self.project_and_crash, self.deliver_late, self.compact]
@@ -61,7 +61,8 @@ class ForgettingWorld(World):
             sample_commands.add_message(text, agent=agent, invoker=user),
             sample_commands.create_space(user, description=text),
         ]
-        if all(call in self.answers for call in self.calls if call[0] == user):  # a change goes with what it changes
+        # A change is erased with the item that it changes.
+        if all(call in self.answers for call in self.calls if call[0] == user):
             commands.append(
                 PutMemory(target=Keyed(agent=agent, invoker=user, key="k"), parts=(NewMemory(content=text),))
             )
@@ -76,7 +77,7 @@ class ForgettingWorld(World):
             await self.append(self.delayed.pop(self.dice.randrange(len(self.delayed))))
 
     async def send(self, envelopes):
-        """The caller may die with a command on its way, or wait in vain."""
+        """The caller may die with a command in flight, or time out."""
         for envelope in envelopes:
             if self.faulty and self.dice.random() < 0.1:
                 self.delayed.append(envelope)

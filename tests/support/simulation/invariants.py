@@ -1,4 +1,4 @@
-"""What must hold of any log of facts, whole or compacted, and of the views made from it."""
+"""Invariants of any fact log, compacted or not, and of its views."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def numbered(records: Sequence[FactRecord]) -> None:
 
 
 def whole_commands(records: Sequence[FactRecord]) -> None:
-    """Guarantee 2: on the whole log, each accepted command has all its facts, once, side by side."""
+    """Guarantee 2: in the uncompacted log, each accepted command's facts are complete, unique and adjacent."""
     facts = facts_of(records)
     at = 0
     sources = set()
@@ -104,7 +104,7 @@ def linked(records: Sequence[FactRecord]) -> None:
 
 
 def chained(records: Sequence[FactRecord]) -> None:
-    """Every stream's chain verifies from its start, across the holes by what `Erased` has kept of them."""
+    """Every stream's hash chain verifies, using the hashes in `Erased` facts to cross gaps."""
     links: dict[str, dict[int, bytes]] = defaultdict(dict)
     said: dict[tuple[str, int], bytes] = {}
     for fact in facts_of(records):
@@ -130,7 +130,7 @@ def timed(records: Sequence[FactRecord]) -> None:
 
 
 def sound(records: Sequence[FactRecord], *, whole: bool) -> None:
-    """Check all of this; that commands are complete only where nothing has been taken away yet."""
+    """Check all invariants. Command completeness is checked only for an uncompacted log."""
     numbered(records)
     chained(records)
     timed(records)
@@ -139,7 +139,7 @@ def sound(records: Sequence[FactRecord], *, whole: bool) -> None:
 
 
 async def rebuilt(log: Log, partition: int = 0) -> MemoryStore:
-    """Return the views made anew from what the log holds now."""
+    """Return views rebuilt from the current log."""
     store = MemoryStore()
     projector = Projector(log, store, partition)
     while await projector.step():
@@ -148,14 +148,14 @@ async def rebuilt(log: Log, partition: int = 0) -> MemoryStore:
 
 
 def dump(store: MemoryStore | SqliteStore, partition: int = 0) -> Dump:
-    """Return all rows and places of a partition."""
+    """Return all rows and index entries of a partition."""
     if isinstance(store, MemoryStore):
         return store.all_rows.get(partition, {}), store.all_places.get(partition, {})
     return sqlite_dump(store)
 
 
 def sqlite_dump(store: SqliteStore) -> Dump:
-    """Return all rows and places; the sizes of the indexes must be what they say."""
+    """Return all rows and index entries, and check the stored index sizes."""
     database = store._db
     rows = {
         key: json.loads(unpack_row(fields)) for key, fields in database.execute("SELECT key, fields FROM view_rows")

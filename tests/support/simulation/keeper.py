@@ -1,8 +1,7 @@
-"""The retention worker of a world: the real one, which dies between two proposals, or before it has heard of any.
+"""The real retention worker in a simulation, where it can die between proposals or before their outcomes.
 
-It finds what is due in views that may lag, be lost or restored from before; what it proposes is decided by sequencers
-that die at the boundaries of their transactions, and projected by projectors that do. In the end a worker that lives
-must find nothing left that is due.
+It reads views that may lag, be lost or be rolled back. The sequencers and projectors that handle its proposals can die
+at transaction boundaries. In the end, a surviving worker must find nothing still due.
 """
 
 from __future__ import annotations
@@ -31,22 +30,21 @@ class Dead(Unavailable):
 
 
 class Keeper:
-    """One worker after another, each with nothing but the views and the log."""
+    """A succession of workers that share only the views and the log."""
 
     def __init__(self, world: World) -> None:
-        """Take the world."""
         self._world = world
         self._immortal = False
 
     async def run(self) -> None:
-        """Sweep, or look at timers and graces, until done or dead."""
+        """Run a sweep, or check timers and grace periods, until finished or killed."""
         world = self._world
         worker = self._worker()
         with suppress(Unavailable):
             await (worker.sweep if world.dice.random() < 0.5 else worker.tick)(world.now)
 
     async def finish(self) -> None:
-        """Let one that lives find everything that is due, until nothing is."""
+        """Run a worker that cannot die until nothing is due."""
         world = self._world
         self._immortal = True
         for _ in range(_ROUNDS):
@@ -62,7 +60,7 @@ class Keeper:
         raise AssertionError(message)
 
     async def left(self) -> list[str]:
-        """Return what is due and still there, in words."""
+        """Describe what is due but still stored."""
         world = self._world
         due = StoreRetentionIndex(world.store, world.partitions)
         found = []
@@ -84,7 +82,7 @@ class Keeper:
         )
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        """Publish, have decided and projected, and hear of it; or die on the way."""
+        """Publish, decide and project proposals and return their outcomes, or die along the way."""
         world, dice = self._world, self._world.dice
         dies = not self._immortal and dice.random() < 0.5
         several = list(envelopes)[: dice.randint(0, len(envelopes)) if dies else None]

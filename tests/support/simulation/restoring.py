@@ -121,7 +121,7 @@ class RestoringWorld(World):
         return histories
 
     async def read_visible(self):
-        """Return by id the memories, messages, spaces and sessions that are neither erased nor hidden."""
+        """Return the visible memories, messages, spaces and sessions by id."""
         queries, rows = StoreQueries(self.store, self.partitions), {}
         for kind in ("memory", "message", "space", "session"):  # a session is hidden with its space
             read = {"memory": queries.memory, "message": queries.message}.get(kind)
@@ -189,12 +189,12 @@ class RestoringWorld(World):
 
 
 def has_lost_its_key(row, rows, now):
-    """Tell whether a memory has expired and another has its key. An undo cannot make such a memory current again."""
+    """Return whether a memory has expired and another has its key. An undo cannot make such a memory current again."""
     return 0 < (row.get("expires") or 0) <= now and has_rival(row, rows)
 
 
 def has_rival(row, rows):
-    """Tell whether another memory that is not retired has this one's key."""
+    """Return whether another memory that is not retired has this one's key."""
     if not row.get("key"):
         return False
     rivals = (other for other in rows if other is not row and not other.get("retired"))

@@ -41,7 +41,7 @@ def list_lone_lines(context):
 
 
 class Judge:
-    """What is true, what was true once, and what was taken back."""
+    """Tracks what is true, outdated and withdrawn."""
 
     def __init__(self):
         self.city = None

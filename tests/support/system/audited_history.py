@@ -19,7 +19,7 @@ from tests.support.system.sequencers import Sequencers
 
 
 def use(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
-    """Let commands run on these topics."""
+    """Point the command line at these topics."""
     for name, value in {
         "RUNTIME": "kafka",
         "KAFKA": cluster.servers,
@@ -31,8 +31,8 @@ def use(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
 
 
 async def lived(cluster: Cluster, folder: Path, *, owners: int) -> str:
-    """Let owners remember something, erase some of it, and project all into Redis; return the id of what is erased."""
-    folder.mkdir()  # noqa: ASYNC240 -- a test has no other to hold up
+    """Add memories, erase some, and project them into Redis. Return an erased id."""
+    folder.mkdir()  # noqa: ASYNC240 -- blocking is harmless in a test
     async with Sequencers(cluster, folder) as sequencers:
         ids = [await said(sequencers, add_memory(f"text {n}", invoker=f"i{n}")) for n in range(owners)]
         for n in range(owners):
@@ -44,7 +44,7 @@ async def lived(cluster: Cluster, folder: Path, *, owners: int) -> str:
 
 
 async def said(sequencers: Sequencers, command: Command) -> str:
-    """Have a command decided; return the id that is new with it."""
+    """Decide a command, and return the id that it created."""
     outcome = await sequencers.tell(command)
     assert isinstance(outcome.result, Accepted)
     return outcome.result.facts[0].subject.rpartition("/")[2]

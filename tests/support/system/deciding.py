@@ -1,4 +1,4 @@
-"""Sequencers in a thread of the test, as a worker runs them: for tests that publish from outside."""
+"""Sequencers in a background thread, for tests that publish from outside."""
 
 from __future__ import annotations
 
@@ -20,10 +20,9 @@ _PAUSE = 0.1
 
 
 class Deciding:
-    """A sequencer for each partition, for as long as the test is inside; an error of it is the test's."""
+    """Runs a sequencer per partition within a `with` block. Their errors fail the test."""
 
     def __init__(self, cluster: Cluster, folder: Path, rules: Rules = RULES) -> None:
-        """Name the topics, a folder for the snapshots, and the rules."""
         self._cluster, self._folder, self._rules = cluster, folder, rules
         self._stopping = threading.Event()
         self._ready = threading.Event()
@@ -61,7 +60,7 @@ class Deciding:
     def _run(self) -> None:
         try:
             asyncio.run(self._main())
-        except BaseException as error:  # noqa: BLE001 -- the test hears of it at its end
+        except BaseException as error:  # noqa: BLE001 -- raised when the test ends
             self._error = error
         finally:
             self._ready.set()

@@ -13,7 +13,7 @@ INVOKER = {"agentID": "agent", "invokerID": "ann"}
 
 
 class Answer(NamedTuple):
-    """What the server said."""
+    """A response from the server."""
 
     status: int
     body: Any
@@ -23,7 +23,6 @@ class Api:
     """A client of `/v1`."""
 
     def __init__(self, url: str, token: str) -> None:
-        """Take the server's address and an access token."""
         self.url, self.token = url, token
 
     def __call__(self, method: str, path: str, body: Any = None) -> Answer:
@@ -48,7 +47,7 @@ class Api:
         return [int(row["content"].split()[1]) for row in answer.body["value"]]
 
     def ready(self) -> Answer:
-        """Ask whether the server takes requests."""
+        """Request the readiness endpoint."""
         return self("GET", "/health/ready")
 
 

@@ -11,7 +11,7 @@ from tests.support.simulation import invariants
 
 
 def check_folder(data: Path) -> None:
-    """Expect of a stopped server's folder that its log is sound and its views are what the log says."""
+    """Check that a stopped server's log is valid and its views match it."""
 
     async def checked() -> None:
         folder = FolderFiles(data)

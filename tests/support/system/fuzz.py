@@ -1,4 +1,4 @@
-"""Records that nobody should publish: random bytes, and sound commands bent in every way that we could think of."""
+"""Invalid records for fuzzing: random bytes and mutated commands."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ class Record(NamedTuple):
 
     @property
     def named(self) -> bool:
-        """Whether it names a command, which then must get an outcome."""
+        """Whether it has a command id, and so must get an outcome."""
         return bool(dict(self.headers).get("ce_id"))
 
 
 def records(seed: int, count: int, partitions: int) -> Iterator[Record]:
-    """Yield so many records: a tenth are sound, a fifth random bytes, the others mutated; the same for a seed."""
+    """Yield seeded records: a tenth valid, a fifth random bytes, and the rest mutated."""
     chance = random.Random(seed)
     golden = [json.loads(path.read_text("utf-8")) for path in _GOLDEN]
     for number in range(count):

@@ -32,7 +32,6 @@ class Workers:
     """A sequencer and a projector for each partition, on a loop in a thread."""
 
     def __init__(self, cluster: Cluster, redis: str) -> None:
-        """Name the servers."""
         self._cluster, self._redis = cluster, redis
         self._projecting = threading.Event()
         self._projecting.set()
@@ -50,12 +49,12 @@ class Workers:
         self._thread.join()
 
     def pause(self) -> None:
-        """Stop projecting, and wait until no batch is under way any more."""
+        """Stop projecting, and wait for running batches to finish."""
         self._projecting.clear()
         until(lambda: len(self._resting) >= self._cluster.partitions, 0.01, timeout=_TIMEOUT)
 
     def resume(self) -> None:
-        """Go on projecting."""
+        """Resume projecting."""
         self._resting.clear()
         self._projecting.set()
 
@@ -111,7 +110,7 @@ class Workers:
 
 @contextlib.contextmanager
 def gateway(folder: Path, cluster: Cluster, redis: str, *options: str, **more: str) -> Iterator[ServerProcess]:
-    """Start a gateway on a folder of its own, and stop it at the end; the caller waits until it is ready."""
+    """Run a gateway with its own folder. The caller must wait until it is ready."""
     folder.mkdir(parents=True)
     with pytest.MonkeyPatch.context() as patch:
         surround(patch, cluster, redis, **more)
@@ -124,7 +123,7 @@ def gateway(folder: Path, cluster: Cluster, redis: str, *options: str, **more: s
 
 
 def surround(patch: pytest.MonkeyPatch, cluster: Cluster, redis: str, **more: str) -> None:
-    """Set the variables of the distributed runtime, and none that a developer has set."""
+    """Set the distributed runtime's variables, and clear the developer's own."""
     for name in [name for name in os.environ if name.startswith("MNEMOLOG_") and "_TEST_" not in name]:
         patch.delenv(name)
     settings = {

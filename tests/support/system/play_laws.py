@@ -46,7 +46,7 @@ class KeptStore(stores.FolderStore):
 
 def play(target):
     stories = list(EXAMPLES.values())
-    if __version__ == "0.6.0":  # It is older than the laws, and lacks the calls and the setting of some rows.
+    if __version__ == "0.6.0":  # It predates the laws, and lacks the calls and the setting that some rows need.
         del stores.SETTINGS["learn_metadata"]
         stories = [story for story in stories if not any(row in story for row in ("paid", "look up", "with tool"))]
 

@@ -53,7 +53,7 @@ def run(source, *arguments, **settings):
 
 @contextlib.contextmanager
 def serving(source, *options, **settings):
-    """Give a client of a server that answers reads; `send` waits for its search."""
+    """Yield a client once the server answers reads. `send` waits until search is ready."""
     port = free_port()
     with (
         running(source, "serve", *options, port=port, **settings) as process,
@@ -71,7 +71,7 @@ def _is_ready(http):
 
 
 def send(http, method, path, body=None):
-    """Send a request until it is no longer refused for being early."""
+    """Retry a request until it no longer returns 503 or 504."""
     headers = {"idempotency-key": os.urandom(8).hex()}
     return until(
         lambda: http.request(method, path, json=body, headers=headers),

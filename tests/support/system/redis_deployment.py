@@ -22,7 +22,7 @@ N = 4
 
 
 def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine on a loop of its own."""
+    """Run an async test in its own event loop."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -32,7 +32,7 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 class Addressed(Protocol):
-    """What has an address for clients."""
+    """Anything with a URL for clients."""
 
     @property
     def url(self) -> str:
@@ -41,10 +41,9 @@ class Addressed(Protocol):
 
 
 class Deployment:
-    """A log that grows, a projector per partition that goes on whatever happens, and a reader of its own."""
+    """A growing log, a projector per partition that survives errors, and a separate reader."""
 
     def __init__(self, server: Addressed, seed: int) -> None:
-        """Start with an empty log."""
         self.history = Told(seed, N)
         self.corner = Corner(server.url)
         self.store = self.corner.store()
@@ -53,13 +52,13 @@ class Deployment:
         self.refused = 0
 
     async def project(self) -> None:
-        """Let every projector go to the end of its log, and begin again where it must; Redis must be there."""
+        """Run every projector to the end of its log. Redis must be available."""
         for projector in self.projectors:
             while await projector.step():
                 pass
 
     async def suffer(self, done: asyncio.Event) -> None:
-        """Project on and on; Redis may be away."""
+        """Keep projecting, even while Redis is unavailable."""
         while not done.is_set():
             try:
                 await self.project()
@@ -73,7 +72,7 @@ class Deployment:
             self.reader.expect(p, await self.history.log.end(p))
 
     async def memory(self) -> MemoryStore:
-        """Return what a projection of the log in memory holds."""
+        """Return an in-memory projection of the log."""
         memory = MemoryStore()
         for p in range(N):
             projector = Projector(self.history.log, memory, p)
@@ -82,14 +81,14 @@ class Deployment:
         return memory
 
     async def recovered(self) -> None:
-        """Project to the end; a connection that Redis's restart has cut may be met once."""
+        """Project to the end, retrying once for a connection broken by a Redis restart."""
         try:
             await self.project()
         except Unavailable:
             await self.project()
 
     async def settled(self) -> None:
-        """Expect Redis to be what the log says, for every question."""
+        """Assert that Redis matches the log for every query."""
         await self.recovered()
         await self.expect()
         memory = await self.memory()
@@ -97,7 +96,6 @@ class Deployment:
         await same_answers(StoreQueries(self.reader, N), StoreQueries(memory, N))
 
     async def close(self) -> None:
-        """Close every store."""
         await self.corner.close()
 
 

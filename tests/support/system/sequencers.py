@@ -1,4 +1,4 @@
-"""Sequencers of all partitions of a Kafka, as one worker process has them: for tests that run them in one coroutine."""
+"""Sequencers for all partitions of a Kafka, for tests that run them in one coroutine."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _numbers = itertools.count(1)
 
 
 def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine on a loop of its own."""
+    """Run an async test in its own event loop."""
 
     @functools.wraps(test)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -40,7 +40,7 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def envelope(command: Command, *, identifier: str = "", tenant: str = "acme") -> Envelope:
-    """Surround a command; the same number gives the same secret."""
+    """Wrap a command in an envelope with a deterministic secret."""
     number = next(_numbers)
     identifier = identifier or f"command-{number}"
     slot = slot_of_command(tenant, identifier, command)
@@ -50,7 +50,7 @@ def envelope(command: Command, *, identifier: str = "", tenant: str = "acme") ->
 
 @dataclass
 class Sequencers:
-    """One hold, and a sequencer and a snapshot in a file of its own for each partition."""
+    """One log handle, with a sequencer and a snapshot file per partition."""
 
     cluster: Cluster
     folder: Path
@@ -77,12 +77,12 @@ class Sequencers:
             state.close()
 
     def save(self) -> None:
-        """Hand every state to its snapshot."""
+        """Save every partition's snapshot."""
         for sequencing in self.each:
             sequencing.save()
 
     def partition(self, spoken: Envelope) -> int:
-        """Return where a command belongs."""
+        """Return a command's partition."""
         return partition_of(spoken.slot, self.cluster.partitions)
 
     async def append(self, *spoken: Envelope) -> None:
@@ -91,7 +91,7 @@ class Sequencers:
             await self.log.append(self.partition(one), [encode_command(one)])
 
     async def drain(self, *partitions: int) -> list[Outcome]:
-        """Decide everything that is there, or there in some partitions; return the outcomes."""
+        """Decide all pending commands, optionally only in some partitions, and return the outcomes."""
         outcomes = []
         for partition in partitions or range(len(self.each)):
             await self.log.bounds(partition)  # Otherwise a read may stop at the end that an earlier fetch reported.
@@ -112,7 +112,7 @@ class Sequencers:
         return [r for p in range(self.cluster.partitions) for r in await everything(self.log, "facts", p)]
 
     async def commands(self) -> list[CommandRecord]:
-        """Read all commands of all partitions, by time; those of one slot in their order."""
+        """Read the commands of all partitions, ordered by time."""
         read = [r for p in range(self.cluster.partitions) for r in await everything(self.log, "commands", p)]
         return sorted(read, key=lambda record: record.time)
 

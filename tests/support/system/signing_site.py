@@ -24,10 +24,9 @@ SIGNED = {"signed_tenants": "acme", "authorities": AUTHORITY.public, "authority_
 
 
 class SigningSite:
-    """One worker with every role and one gateway; the tenant acme must sign, and what is deleted has no grace."""
+    """One worker with every role and one gateway. The tenant acme must sign, and deletions have no grace period."""
 
     def __init__(self, kafka: Kafka, redis: RedisServer, folder: Path) -> None:
-        """Start them."""
         deployment = Deployment(kafka, redis, folder, (), None, grace_days="0", **SIGNED)
         self.cluster, self.environment = deployment.cluster, deployment.environment
         self.worker = Node("all", folder / "worker", self.environment)
@@ -38,7 +37,7 @@ class SigningSite:
         self.url = self.gateway.wait_ready(TIMEOUT).url
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run `mnemolog …` and return what it left behind."""
+        """Run `mnemolog …` and return the completed process."""
         command = [sys.executable, "-m", "mnemolog.runtime.cli", *arguments]
         return subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
 
@@ -49,7 +48,7 @@ class SigningSite:
         return json.loads(done.stdout)
 
     def facts(self) -> list[tuple[str, str, str]]:
-        """Return tenant, actor and type of each fact that is there."""
+        """Return the tenant, actor and type of each stored fact."""
         headers = [record.headers for record in asyncio.run(self._facts())]
         return [(one["tenant"], one["actor"], one["ce_type"]) for one in headers if "actor" in one]
 
@@ -62,10 +61,9 @@ class SigningSite:
             await log.close()
 
     def publisher(self, **options: Any) -> Publisher:
-        """Return a publisher to the topics, as an agent that may write them has it."""
+        """Return a publisher that writes directly to the topics."""
         return Publisher(self.cluster.servers, topic_prefix=self.cluster.prefix, **options)
 
     def stop(self) -> None:
-        """End them."""
         self.gateway.stop()
         self.worker.stop()

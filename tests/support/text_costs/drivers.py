@@ -1,4 +1,4 @@
-"""The work that no signature shows: on a text within an object, on a text against a text, or on a reply's pieces."""
+"""Costs that signatures do not reveal: texts inside objects, pairs of texts, and streamed replies."""
 
 import asyncio
 import json
@@ -37,7 +37,7 @@ _THAI = Run("\u0e2a\u0e34\u0e19\u0e04\u0e49\u0e32 § \u0e23\u0e32\u0e04\u0e32\u0
 
 
 def list_drivers(seed: int) -> Iterator[Subject]:
-    """Yield the subjects that are written by hand. Add one for each new work on two things that grow."""
+    """Yield the hand-written subjects. Add one for each new operation on two growing inputs."""
     for module, read in _READERS.items():
         yield Subject(module, partial(partial, read), draw_module_runs(module, seed))
 
@@ -69,7 +69,7 @@ def _prepare_echo(current_figure, text):
 
 
 def _run_in_pieces(work, text):
-    """Small pieces and limits show at 4 KB what 1 MB would. The work stays in this thread, whose time is read."""
+    """Small limits reveal at 4 KB what 1 MB would. The work stays in the measured thread."""
     with (
         mock.patch.multiple(comparison, _CHUNK_CHARACTERS=100, _THOROUGH_WORDS=10),
         mock.patch.object(long_answers, "SENTENCES_PER_WORD", 2),

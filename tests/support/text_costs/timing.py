@@ -1,4 +1,4 @@
-"""Tell whether a call is surely slower than linear, also on a busy machine.
+"""Return whether a call is surely slower than linear, also on a busy machine.
 
 1. Only the thread's CPU time is read, with the collector off, and only ratios are compared.
 2. A run is timed at 4 KB and 16 KB. Only a suspect goes on, four times as long each time, under a cap on CPU time.
@@ -64,7 +64,7 @@ def _find_growth(subject: Subject, run: Run) -> str:
     """Return the times for two lengths if they are surely worse than linear, or else ""."""
     length = _START
     short = _measure(subject, run, length, 2 * _SURE_SECONDS)
-    while short >= _SURE_SECONDS and length > _SHORTEST:  # It is slow already, so compare it with less.
+    while short >= _SURE_SECONDS and length > _SHORTEST:  # It is already slow, so compare it with a shorter text.
         length //= _GROWTH
         short = _measure(subject, run, length, 2 * _SURE_SECONDS)
 
@@ -90,7 +90,7 @@ def _is_slow(short: float, long: float) -> bool:
 
 
 def _has_slow_neighbour(subject: Subject, run: Run, length: int, short: float, long: float) -> bool:
-    """Tell whether the step before or after the one that ends at `length` is slow too."""
+    """Return whether the step before or after the one that ends at `length` is slow too."""
     if short >= _SLOW_RATIO * _measure(subject, run, length // _GROWTH**2):
         return True
     return _is_slow(long, _measure(subject, run, length * _GROWTH, 1.5 * _SLOW_RATIO * long))

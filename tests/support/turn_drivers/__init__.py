@@ -7,4 +7,4 @@ To add an entry point, write a subclass of `base.Driver` in a module of this pac
 MODULES = ("client", "openai_agents", "langchain", "google_adk", "hooks", "chat_route", "publishing")
 """In the order of the manual's columns."""
 VARIANTS = ("inbox_producer",)
-"""Further ways to the entry point of a column, with the same limits."""
+"""Alternative routes to a column's entry point, with the same limits."""

@@ -20,7 +20,7 @@ class Script:
 
 
 class Driver:
-    """Holds a chat through one entry point, as its manual says. It keeps the history wherever its framework does.
+    """Runs a chat through one entry point as documented, keeping the history wherever its framework does.
 
     `title`, `limits` and `notes` must be literals, because the manual's table is read from the source. The last two map
     a test's name, without `test_`, to a sentence. A test in `limits` must fail, and one in `notes` must pass.
@@ -35,7 +35,7 @@ class Driver:
     fixtures = ()
     """The names of the suite's fixtures that the constructor takes, too."""
     published = 0
-    """How many writes the driver has sent past the service's bus, where a test counts the others."""
+    """The number of writes that bypassed the service's bus, where the test counts all others."""
 
     def __init__(self, memory, folder, script):
         """`memory` has `folder` open."""
