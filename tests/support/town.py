@@ -18,7 +18,7 @@ from tests.support.sample_commands import (
 
 
 class Town(Pipeline):
-    """Ann has four agents, her own space, a session in the support space, and a message in Bob's session."""
+    """Ann has four agents, her own space, a session in the support space, and an event in Bob's session."""
 
     def __init__(self) -> None:
         super().__init__(2)
