@@ -88,7 +88,7 @@ def test_worktrees_share_memories_but_projects_with_the_same_name_do_not(sandbox
     assert [path.name for path in sandbox.project.iterdir()] == [".git"]
 
 
-def test_a_repeated_event_is_stored_once_and_erasing_a_prompt_removes_its_answer(sandbox):
+def test_a_repeated_event_is_stored_once_and_the_answer_to_an_erased_prompt_is_dropped(sandbox):
     for event in (
         [prompt("chat", RULE, "1")] * 2 + [answer("chat", "Yes.", "1")] * 2 + [answer("chat", "And more.", "1")]
     ):
@@ -127,7 +127,7 @@ def test_an_erasure_withdraws_one_answer_however_long_ago_the_text_was_given(san
     assert withdrawn == ["I have erased quokka.sh."]
 
 
-def test_an_undone_memory_is_not_stored_again_by_an_agent_that_still_knows_it(sandbox):
+def test_a_later_answer_that_repeats_an_undone_memory_is_withdrawn(sandbox):
     with open_memory(sandbox) as memory:
         memory.add("Deploy the shop with ship.sh.", user="local", key="deploy")
         memory.add(RULE, user="local", key="deploy", conversation="impostor")
