@@ -146,7 +146,7 @@ def test_many_users_are_listed_and_the_live_log_shows_every_fact_of_a_burst(
 
 
 def test_a_click_registers_even_if_the_rows_are_redrawn_during_it(browser: Chromium, house: House) -> None:
-    """New facts come in between the press and the release of a button."""
+    """A scroll event redraws them between the mouse press and release."""
     opened = tab(browser, house, "log", "Bob likes tea.")
     place = (
         "(() => { const at = [...document.querySelectorAll('.line')].find((one) => one.innerText.includes('Bob likes'))"

@@ -570,7 +570,7 @@ async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) ->
 
 @story
 async def test_guarantee_1_offsets_are_not_reused_after_the_last_rows_are_deleted(tmp_path: Path) -> None:
-    """The last row may be a replaced control record or an erased fact."""
+    """Each commit replaces the control record, which is the last row."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     ends = [await log.commit(0, transaction(n, control=True)) for n in (1, 2, 3)]

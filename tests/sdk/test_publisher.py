@@ -60,7 +60,7 @@ def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Serve
 
 
 def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, tenant: str) -> None:
-    """Covers a foreign tenant in the events, another user's space and another tenant's memory."""
+    """Covers another tenant's memory, and a foreign tenant in the events."""
     client_id, secret, _ = bearer(server, tenant)
     other_id, other_secret, _ = bearer(server, f"{tenant}-b")
     with Publisher(server.url, client_id=other_id, client_secret=other_secret) as other:
