@@ -10,7 +10,7 @@ SAP, DATAROBOT, *STRATEGIES = read_programs("connect/sdks.md")
 URL = "http://127.0.0.1:8080"
 
 
-def test_saps_program_finds_its_memory_and_deletes_it(server, tenant):
+def test_the_documented_sap_program_finds_and_deletes_its_memory(server, tenant):
     login = server.client(tenant)
     names = run_program(fill_in(SAP, {URL: server.url, "the id": login.id, "the secret": login.secret}))
     assert [hit.content for hit in names["hits"]] == ["Ann prefers dark mode."]
@@ -19,7 +19,7 @@ def test_saps_program_finds_its_memory_and_deletes_it(server, tenant):
 
 
 @pytest.mark.filterwarnings("ignore:Using an empty collection for 'allowed_methods':FutureWarning")
-def test_datarobots_program_corrects_its_event(server, tenant, request):
+def test_the_documented_datarobot_program_corrects_its_event(server, tenant, request):
     request.addfinalizer(disconnect)
     names = run_program(fill_in(DATAROBOT, {URL: server.url, "the token": server.token(tenant)}))
     assert [event.body for event in names["session"].events()] == [{"content": "Where is my parcel?"}]

@@ -30,12 +30,12 @@ def test_a_part_of_make_bench_stores_its_figures(part, tmp_path):
     assert figures[figure] > 0
 
 
-def test_relevance_stores_a_share_for_each_kind_of_search(tmp_path):
+def test_the_relevance_benchmark_stores_a_score_for_each_kind_of_search(tmp_path):
     figures = run_part("relevance", tmp_path, model="hashing")
     assert 0 < figures["tuning: by words"] <= 1
 
 
-def test_turns_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
+def test_the_turns_benchmark_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
     constants = {
         "bench.__main__.GROUPS": ["messages", "memories"],
@@ -48,7 +48,7 @@ def test_turns_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
     assert all(figures[f"{work} 200"]["mnemolog"]["cpu"] > 0 for work in ("request", "cold turn", "search"))
 
 
-def test_peers_stores_a_ratio_for_each_peer(tmp_path):
+def test_the_peers_benchmark_stores_a_ratio_for_each_peer(tmp_path):
     require_peers()
     figures = run_part("peers", tmp_path, "--sizes", 100)
     assert all(figures["1"]["search"][peer]["cpu ratio"] > 0 for peer in ("chromadb", "mem0"))
@@ -60,16 +60,16 @@ def test_retention_prints_a_figure_for_each_erasure():
     assert "a space of 2 sessions" in output
 
 
-def test_residue_prints_the_bytes_of_an_expired_message():
+def test_the_residue_benchmark_prints_the_bytes_left_by_an_expired_message():
     output = run_benchmark("bench.residue", "--conversations", 4, "--once")
     assert "bytes in the facts" in output
 
 
-def test_window_prints_the_bytes_of_a_key():
+def test_the_window_benchmark_prints_the_bytes_per_key():
     assert "bytes per key" in run_benchmark("bench.window", "--commands", 600, "--keys", 1_000, "--cold", "--once")
 
 
-def test_rewrites_prints_a_line_for_each_phase():
+def test_the_rewrites_benchmark_prints_a_line_for_each_phase():
     output = run_benchmark(
         "bench.rewrites", "--megabytes", 1, "--guests", 1, constants={"bench.rewrites._QUIET_SECONDS": 1}
     )
@@ -83,7 +83,7 @@ def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
     assert output.count("turns a second") == 2
 
 
-def test_whole_turn_prints_a_row_for_each_peer(tmp_path):
+def test_the_whole_turn_benchmark_prints_a_row_for_each_peer(tmp_path):
     from bench.whole_turn import PACKAGES
 
     require_peers(PACKAGES, "turn-peers")

@@ -35,7 +35,7 @@ def test_cache_marks_make_the_route_and_a_window_cheaper_without_losing_the_evid
         assert row["Evidence"] == 1
 
 
-def test_shared_finds_a_quoted_rule_and_loses_no_personal_evidence(tmp_path):
+def test_the_shared_benchmark_finds_a_quoted_rule_and_loses_no_personal_evidence(tmp_path):
     rules, said = {str(number): make_sentence() for number in range(5)}, make_sentence()
     turn = {"dia_id": "D1:1", "speaker": "Ann", "clean_text": said, "date_time": "29.12.2023, 00:51:12"}
     chat = {"session_1": [turn], "qa": [{"question": f"{said[:-1]}?", "evidence": ["D1:1"]}]}
@@ -78,7 +78,7 @@ def test_recall_finds_a_quoted_turn_of_beam(tmp_path):
     assert figures["mnemolog, 10 hits: evidence"] == 1
 
 
-def test_questions_counts_a_missed_overview_and_a_found_booking(tmp_path):
+def test_the_questions_benchmark_counts_a_missed_overview_and_a_found_booking(tmp_path):
     resolution = {"Value": {"FutureResolution": {"date": "2019-03-02"}}}
     case = {
         "Input": "I leave tomorrow",
@@ -101,7 +101,7 @@ def test_questions_counts_a_missed_overview_and_a_found_booking(tmp_path):
 
 
 @pytest.mark.timeout(900)
-def test_echoes_has_rows_of_each_group_and_misses_no_literal_echo(tmp_path):
+def test_the_echoes_benchmark_reports_each_group_and_misses_no_literal_echo(tmp_path):
     for cases in (ROOT / "bench/echoes").glob("*.jsonl"):
         write_files(tmp_path, {cases.name: cases.read_text("utf-8").splitlines()[0]})
     constants = {
@@ -135,7 +135,7 @@ def test_learning_asks_a_model_about_each_pair(tmp_path):
     assert re.search(r"^changed: [1-9]", output, re.MULTILINE), output
 
 
-def test_hook_contexts_replays_the_newer_transcript_and_finds_the_rules(tmp_path):
+def test_the_hook_benchmark_replays_the_newer_transcript_and_finds_the_rules(tmp_path):
     write_files(tmp_path, {f"{number}.jsonl": bench_data.make_transcript(number, 2) for number in range(2)})
     figures = json.loads(run_benchmark("bench.hook_contexts", tmp_path, model="hashing"))
     assert (figures["prompts"], figures["rules"]) == (2, 1)

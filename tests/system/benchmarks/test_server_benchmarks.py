@@ -15,7 +15,7 @@ pytestmark = [
 ]
 
 
-def test_turns_prints_the_memory_of_a_gateway(tmp_path):
+def test_the_turns_benchmark_prints_the_memory_use_of_a_gateway(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
     constants = {
         "bench.turns.gateway._CONVERSATIONS": 2,
@@ -26,7 +26,7 @@ def test_turns_prints_the_memory_of_a_gateway(tmp_path):
     assert "MiB" in run_benchmark("bench.__main__", "turns", *options, constants=constants, model="hashing")
 
 
-def test_kafka_size_reports_each_goal():
+def test_the_kafka_size_benchmark_reports_each_goal():
     # Fixed costs outweigh so few messages, so a goal may be missed.
     output = run_benchmark(
         "bench.kafka_size", 100, "--starved", 0, constants={"bench.kafka_size._GETS": 2}, exit_codes=(0, 1)
@@ -47,17 +47,17 @@ def test_the_pipeline_prints_each_part(request):
     assert all(headlines.values()), f"a part has no figure for the backlog: {headlines}"
 
 
-def test_kafka_events_prints_the_size_of_a_snapshot():
+def test_the_kafka_events_benchmark_prints_the_snapshot_size():
     figures = json.loads(run_benchmark("bench.kafka_events", "writes", "--history", 10, "--messages", 10))
     assert figures["bytes of the snapshot for a message"] > 0
 
 
-def test_kafka_events_prints_the_time_of_a_takeover():
+def test_the_kafka_events_benchmark_prints_the_takeover_time():
     rows = read_table(run_benchmark("bench.kafka_events", "takeover", "--histories", 10, "--pause", 0, "--rounds", 1))
     assert float(rows["10"]["Seconds without writes"]) > 0
 
 
-def test_kafka_failures_loses_no_acknowledged_write():
+def test_the_kafka_failures_benchmark_loses_no_acknowledged_write():
     constants = {"_CALM_WRITES": 2, "_OUTAGE_SECONDS": 1, "_FAILING_BROKERS": 1, "_KAFKA_DEFAULTS": {}}
     output = run_benchmark(
         "bench.kafka_failures", constants={f"bench.kafka_failures.{name}": value for name, value in constants.items()}
@@ -65,7 +65,7 @@ def test_kafka_failures_loses_no_acknowledged_write():
     assert "each acknowledged write is stored once: True" in output
 
 
-def test_kvrocks_prints_a_column_for_each_server(tmp_path):
+def test_the_kvrocks_benchmark_prints_a_column_for_each_server(tmp_path):
     redis_servers.shared_kvrocks()  # Skips the test where Kvrocks is not installed.
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60)})
     options = ("--people", 1, "--turns", 5, "--cache", 1, "--sizes", 0.2)  # a round must last several clock ticks

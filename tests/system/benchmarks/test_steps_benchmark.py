@@ -9,7 +9,7 @@ from tests.support.benchmarks import read_table, run_benchmark
 pytestmark = pytest.mark.system
 
 
-def test_steps_finds_an_id_of_an_earlier_result_in_the_prompt_and_in_its_retry(tmp_path):
+def test_the_steps_benchmark_finds_an_earlier_result_id_in_the_prompt_and_its_retry(tmp_path):
     calls = [("c1", {}, "Booking\nZX-8812"), ("c2", {"booking": "ZX-8812"}, "Cancelled.")]
     airline = [{"role": "user", "content": "Cancel my booking."}]
     session = [{"type": "user", "uuid": "q", "message": {"content": "Cancel my booking."}}]

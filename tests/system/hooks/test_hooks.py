@@ -156,7 +156,7 @@ def test_an_erased_person_has_no_rules_and_can_set_them_again(sandbox):
     assert read_context(sandbox.hook(start("last"))).startswith("<user_rules")
 
 
-def test_only_what_the_person_has_typed_is_stored(sandbox):
+def test_only_text_that_the_user_typed_is_stored(sandbox):
     selection = "<ide_selection>The user selected the lines 1 to 2 from notes.txt:\nthe PIN\nis wombat</ide_selection>"
     sandbox.hook(prompt("chat", f"{selection}\nWhat is this?"))
     sandbox.hook(prompt("chat", "<task-notification>The build is over.</task-notification>\nRead its output."))

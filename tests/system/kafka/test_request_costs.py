@@ -76,7 +76,7 @@ def store_others(http, space, people):
         write(http, "POST", "/events", {"user": f"{user}-0", "session": "order", "type": "paid"})
 
 
-def test_costs_do_not_grow_with_what_others_store(kafka, tmp_path, request):
+def test_request_costs_do_not_grow_with_other_users_data(kafka, tmp_path, request):
     if kafka.broker is None or not Path(f"/proc/{kafka.broker.pid}/io").exists():
         pytest.skip("bytes are counted for a local broker on Linux only")
     server = RedisServer()

@@ -229,7 +229,9 @@ def test_searches_fail_until_a_dropped_collection_is_refilled(deployment: Deploy
     assert {row["id"] for row in answer.json()["value"]} == ids
 
 
-def test_a_worker_told_to_stop_hands_over(deployment: Deployment, pair: tuple[VectorsWorker, VectorsWorker]) -> None:
+def test_a_worker_hands_over_its_partitions_on_sigterm(
+    deployment: Deployment, pair: tuple[VectorsWorker, VectorsWorker]
+) -> None:
     leaving, staying = pair
     leaving.process.send_signal(signal.SIGTERM)
     assert leaving.process.wait(TIMEOUT) == 0
