@@ -107,7 +107,7 @@ def _check_inbox_order(facts: list[Fact]) -> None:
 
 
 def _check_turns(facts: list[Fact]) -> None:
-    """Each piece of a published turn is there once, in its order, and each reply names its own question."""
+    """Check that each published turn is complete and in order, and each reply names its own question."""
     turns = defaultdict(list)
     for fact in facts:
         if fact.actor == TURNS:

@@ -1,4 +1,4 @@
-"""Which published replies must be withdrawn, by a model that knows only the earlier commands and facts."""
+"""A model of which published replies must be withdrawn, based only on earlier commands and facts."""
 
 from collections import defaultdict
 

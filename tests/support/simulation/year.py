@@ -134,7 +134,7 @@ class Year:
             assert aside.id in [message.id for message in messages], f"an innocent answer is gone: {aside.text}"
 
     def repeat(self, context):
-        """Quote a line, often without its correction, or pick a single word out of it."""
+        """Quote a line, often without its correction, or repeat one word from it."""
         lines = _LINE.findall(context)
         if not lines:
             return "Gladly."

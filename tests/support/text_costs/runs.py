@@ -1,4 +1,4 @@
-"""Draw repetitive texts: ordinary junk, and whatever keeps a pattern in one of its loops."""
+"""Generate repetitive texts: ordinary junk, and inputs that keep a pattern in one of its loops."""
 
 import itertools
 import random

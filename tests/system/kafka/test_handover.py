@@ -119,5 +119,5 @@ def test_the_standby_of_a_failed_sequencer_has_nothing_to_replay(kafka, tmp_path
         await log.close()
 
     asyncio.run(run())
-    # A read that goes back in the facts waits for the previous fetch, and writes wait with it.
+    # A read of earlier facts waits for the previous fetch, which also delays writes.
     assert waits_ms[cluster.topic(FACTS)] <= 200 < waits_ms[cluster.topic(COMMANDS)]

@@ -59,7 +59,7 @@ async def described(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 async def in_sync(cluster: Cluster) -> None:
-    """Wait until every broker has a copy of everything."""
+    """Wait until all replicas are in sync."""
 
     async def are_in_sync() -> bool:
         with suppress(KafkaError, TimeoutError):

@@ -25,7 +25,7 @@ def ask_to_forget(story, thing):
     _teach(story, request, f"Please forget my {thing.topic}, {request.fact}.")
 
     story.expect.gone(thing.fact, View.CURRENT if is_wish else View.RECALL)
-    story.expect.gone(request.fact, View.HITS)  # The request names what it wants forgotten.
+    story.expect.gone(request.fact, View.HITS)  # The request quotes the fact to forget.
 
 
 def end_wish(story, thing):

@@ -165,7 +165,7 @@ def approve(story, thing):
 
 
 def edit(story, thing):
-    """Replace a question, and so abandon the rest of its chat. What earlier messages have taught stays."""
+    """Replace a question, which abandons the rest of its chat. Memories from earlier messages remain."""
     question = story.need_question(thing)
     need(thing.chat != "thread" and not question.withdrawn)
     abandoned = story.list_things(thing.chat, since=thing.label)
