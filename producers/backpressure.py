@@ -17,7 +17,7 @@ _SILENCE_SECONDS = 3.0
 
 
 class BrokerState(NamedTuple):
-    """Whether the client is connected, and how many more seconds it will be throttled for."""
+    """The client's connection state and remaining throttle time."""
 
     is_connected: bool
     throttle_seconds: float

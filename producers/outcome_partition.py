@@ -20,9 +20,9 @@ from mnemolog.producers.receipt import Receipt
 
 _REWIND_RECORDS_PER_SECOND = 1_000
 _NEARBY_MS = 200
-"""Gaps this short are simply read, which saves a busy publisher two requests per outcome."""
+"""Reading through a gap this short is cheaper than looking up an offset, which takes two requests."""
 _MAX_RANGES = 100
-"""Beyond this, the oldest range is dropped. At worst it is read again, which has no effect."""
+"""The maximum number of ranges to remember. Forgetting the oldest is harmless, since it can be read again."""
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class _Search:
 
 @dataclass(slots=True)
 class _Lookup:
-    """The offset for timestamp `first_ms`. All records from there up to `last_ms` have been read."""
+    """A cached lookup of the offset for `first_ms`. All records from there up to `last_ms` have been read."""
 
     offset: int
     first_ms: int
@@ -46,16 +46,16 @@ class OutcomePartition:
     """Tracks which offsets of a partition have been read, and the search for each receipt. Not thread-safe."""
 
     def __init__(self, oldest: int, fetch_offset: Callable[[int], int]) -> None:
-        """Nothing before the offset `oldest` is read. `fetch_offset` asks the broker for the offset of a time in ms."""
+        """`oldest` is the lowest offset to read. `fetch_offset` asks the broker for the offset at a timestamp (ms)."""
         self._oldest = oldest
         self._fetch_offset = fetch_offset
         self._read: list[range] = []
-        """The offsets that were read, as sorted ranges that do not touch."""
+        """The offsets read so far, as sorted, non-adjacent ranges."""
         self._searches: WeakKeyDictionary[Receipt, _Search] = WeakKeyDictionary()
         self._lookup: _Lookup | None = None
 
     def choose_offset(self, receipt: Receipt, sent_ms: int) -> int:
-        """Return the first unread offset that may have a receipt's outcome."""
+        """Return the first unread offset at which a receipt's outcome could be."""
         if receipt not in self._searches:
             self._searches[receipt] = _Search(self._find_start(sent_ms))
         search = self._searches[receipt]
@@ -64,7 +64,7 @@ class OutcomePartition:
         return self._skip_read(offset)
 
     def record_wait(self, receipt: Receipt, seconds: float) -> None:
-        """Add to the time that was spent on a receipt's search."""
+        """Record more time spent searching for a receipt's outcome."""
         if search := self._searches.get(receipt):
             search.waited_seconds += seconds
 
@@ -85,7 +85,7 @@ class OutcomePartition:
             self._lookup.last_ms = max(self._lookup.last_ms, last_ms)
 
     def _find_start(self, sent_ms: int) -> int:
-        """Return an offset at or before the first record of a time, reusing the last lookup if it is near enough."""
+        """Return an offset from which to search for records written since `sent_ms`. A nearby lookup is reused."""
         if self._lookup is None or not self._lookup.first_ms <= sent_ms <= self._lookup.last_ms + _NEARBY_MS:
             self._lookup = _Lookup(max(self._oldest, self._fetch_offset(sent_ms)), sent_ms, sent_ms)
         return self._lookup.offset

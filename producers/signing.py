@@ -30,7 +30,7 @@ RENEWING = "mnemolog-renewal"
 """The name of the thread that fetches a grant."""
 
 Renew = Callable[["KeyFile"], str]
-"""Returns the next grant of a key. Raises PublishError."""
+"""A callback that fetches a new grant for a key. Raises PublishError."""
 
 
 class KeyFile:

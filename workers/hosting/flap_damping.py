@@ -10,13 +10,13 @@ import math
 from collections.abc import Mapping
 
 _RELAPSE_SECONDS = 20.0
-"""A store flaps if it answers between two failures that are at most this far apart."""
+"""A store is flapping if it recovers and then fails again within this many seconds of its last failure."""
 _HOLD_SECONDS = 60.0
 """How long a flapping store must pass every probe to be considered stable."""
 
 
 class FlapDamper:
-    """Smooths probe results. `errors` contains the error for each partition whose store is considered down."""
+    """Smooths probe results. `errors` maps each partition that is considered down to its error."""
 
     def __init__(self) -> None:
         self.errors: Mapping[int, str] = {}

@@ -20,14 +20,13 @@ from mnemolog.domain.values.records import READ_BYTES, UNREADABLE_HEADER
 
 _LENGTH = slice(8, 12)
 """The position of the length field in a batch's header."""
-_RECORD_COUNT = slice(57, 61)  # the position of the number of records
+_RECORD_COUNT = slice(57, 61)
 
 
 class TolerantRecords:
     """A replacement for aiokafka's `MemoryRecords` that contains the batches from one fetch."""
 
     def __init__(self, fetched: bytes) -> None:
-        """Wrap the fetched bytes, without unpacking them."""
         self._batches = MemoryRecords(fetched)
         self._unread = memoryview(fetched)
         self._unpacked_bytes = 0
@@ -68,7 +67,7 @@ class _TolerantBatch:
             records = list(self._batch)
         except (UnicodeDecodeError, CorruptRecordException):
             batch = iter(_DefaultRecordBatchPy(self._packed))  # This decompresses it.
-            batch._buffer = _TolerantBytes(batch._buffer)  # noqa: SLF001 -- it has no setting for decoding
+            batch._buffer = _TolerantBytes(batch._buffer)  # noqa: SLF001 -- there is no option to control decoding
             records = list(batch)
         self._count_bytes(sum([len(record.value or b"") for record in records]))
         return iter(records)

@@ -62,7 +62,8 @@ class _BootstrapConnection(_Connection):
         except asyncio.CancelledError:
             self.close()  # The client does not know of this connection, so its `stop` would leave it open.
             raise
-        if getattr(response, "brokers", None) == []:  # The client would start, and then fail an assertion.
+        # Without this check, the client would start and then fail an assertion.
+        if getattr(response, "brokers", None) == []:
             message = "no broker is ready; check that Kafka is running and reachable"
             raise KafkaConnectionError(message)
         return response
@@ -108,7 +109,9 @@ class _KeptConnection(_Connection):
 
 
 async def _require_offsets(pending: Awaitable[Any]) -> Any:
-    """Await an offset response and raise its top-level error, such as a coordinator that is still loading the group.
+    """Await an offset response and raise its top-level error, if any.
+
+    For example, the coordinator may still be loading the group.
 
     The clients only look at the errors of partitions, and such a response has no partitions. They would report that
     nothing was ever committed, and a router would forward its whole inbox again.

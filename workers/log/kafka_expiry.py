@@ -27,7 +27,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         starts = await consumer.beginning_offsets(partitions)
         ends = await consumer.end_offsets(partitions)
         if until is not None:
-            # Kafka finds the first record at or after a millisecond, so this asks for the one after `until`.
+            # Kafka's search includes the given millisecond, so start one millisecond after `until`.
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
             ends |= {tp: first.offset for tp, first in later.items() if first is not None}
     except KafkaError as error:

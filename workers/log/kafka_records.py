@@ -24,9 +24,9 @@ from mnemolog.domain.values.records import (
 )
 from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 
-_MICROSECONDS = 1_000  # in a millisecond
+_MICROSECONDS = 1_000
 _HEADER_BYTES = 1 << 20
-"""The length at which a command's header is truncated. Its id is repeated in the outcome, which must fit a record."""
+"""Command headers are truncated to this length, because the id is copied to the outcome, which must fit in a record."""
 
 
 class FetchedRecord(Protocol):

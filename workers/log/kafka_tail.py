@@ -33,7 +33,7 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
 
             if len(stored) >= last or all(end - reach <= begins[tp] for tp, end in ends.items()):
                 break
-            # Markers and aborted records have left too few records, so start again further back.
+            # Too many offsets were markers or aborted records, so retry from further back.
             reach *= 2
         yield sorted(stored, key=lambda record: record.timestamp)[-last:]
 

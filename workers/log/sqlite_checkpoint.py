@@ -99,7 +99,7 @@ class CheckpointThread:
         self._rows = 0
         self._due = threading.Event()
         self._stopping = False
-        self._connections: list[sqlite3.Connection] = []  # one to checkpoint, and one to hold the write lock
+        self._connections: list[sqlite3.Connection] = []
         self._thread = threading.Thread(target=self._run, name="mnemolog-folding")
 
     def start(self) -> None:

@@ -23,21 +23,17 @@ from pathlib import Path
 from mnemolog.workers.log.sqlite_checkpoint import open_on
 
 _IN_USE_RANGES = {"": (0x4000_0002, 510), "-shm": (128, 1)}
-"""For each file's suffix, the first byte and the length of the range that every connection locks for reading."""
+"""The byte range (start, length) that every SQLite connection read-locks, keyed by file suffix."""
 
 
 @dataclass(slots=True)
 class _OpenDatabase:
-    """A database file that this process has open."""
-
     connections: int = 0
     locked: bool = False
     descriptors: list[int] = field(default_factory=list)
 
 
 class _Registry:
-    """The open databases of this process, by device and inode."""
-
     def __init__(self) -> None:
         self.databases: dict[tuple[int, int], _OpenDatabase] = {}
         self.mutex = threading.RLock()  # reentrant, because the garbage collector may close a connection at any time
@@ -59,13 +55,14 @@ class GuardedConnection(sqlite3.Connection):
     """A connection that keeps other processes from removing the write-ahead log, from `guard` until `close`."""
 
     alone = False
-    """Whether no other connection writes to the file."""
+    """Whether this is the only connection that writes to the file."""
     # The file's path, its device and inode, and its entry in the registry.
     _guarded: tuple[Path, tuple[int, int], _OpenDatabase] | None = None
 
     def guard(self, path: Path) -> None:
         """Take the locks unless the process has them. Call it after the first read, which creates the log's files."""
-        with _registry.mutex, suppress(OSError):  # even without locks, a holder notices that its log is gone
+        # Even without the locks, the process will notice if its log is removed.
+        with _registry.mutex, suppress(OSError):
             status = path.stat()
             identity = (status.st_dev, status.st_ino)
             database = _registry.databases.setdefault(identity, _OpenDatabase())
@@ -131,7 +128,7 @@ def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
 
 
 def _is_open_elsewhere(path: Path, database: _OpenDatabase) -> bool:
-    """Return whether the program has a connection of its own, whose locks closing our descriptors would release."""
+    """Return whether the application has opened the database itself. Closing our descriptors would drop its locks."""
     try:
         return Path(f"{path}-shm").exists() and any(number not in database.descriptors for number in open_on(path))
     except OSError:

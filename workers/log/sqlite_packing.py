@@ -19,7 +19,7 @@ REMEDY = "recover the data folder with `mnemolog repair`, or restore it from a b
 _PACKED = b"\x01"  # the first byte of a compressed value; plain JSON begins with "{"
 _WINDOW = -11
 """Raw deflate with a 2 KiB window."""
-# Preset dictionaries for deflate: fragments that most headers, and most outcomes, contain.
+# Preset dictionaries for deflate, made of fragments that are common in headers and in outcomes.
 _HEADERS = (
     b'","rules":"21062be71db69a4a97b389544e8cf491943022e4802bfc328f2f6718d84ecb99","ce_specversion"'  # the default
     b'memory.add-memory.v1session.append-events.v1message.add-messages.v1","tenant":"local","actor":"anonymous"}'
@@ -49,7 +49,7 @@ def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
 
 
 def unpack_value(stored: bytes | None) -> bytes | None:
-    """Decode a stored fact or command value. A manually edited row may contain any type."""
+    """Decode a stored fact or command value. Other types can occur if the row was edited by hand."""
     return unpack_given(stored) if isinstance(stored, bytes) else stored
 
 

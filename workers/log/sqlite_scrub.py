@@ -27,7 +27,7 @@ CREATE TABLE IF NOT EXISTS scrubbed (place TEXT PRIMARY KEY, below INTEGER);
 ERASED = "UPDATE slack SET erased = erased + 1"
 """Run this in every transaction that erases rows."""
 LOOKED = "UPDATE slack SET looks = looks + 1"
-"""A no-op update, for a commit that must change something."""
+"""A harmless update, used when a commit must change something."""
 DATABASE, VECTORS = "database", "vectors"
 _BYTES_A_SECOND = 40_000_000  # the assumed speed of a rewrite
 
@@ -51,7 +51,7 @@ def write_watermark(database: sqlite3.Connection, place: str, below: int) -> Non
 
 def list_unscrubbed(database: sqlite3.Connection, place: str, limit: int = -1) -> list[str]:
     """Return the keys of the facts erased since a store was last scrubbed."""
-    # Only a tombstone has neither a stream nor a value. The column "offset" counts from 1, hence `>`.
+    # Only tombstones lack both a stream and a value. The comparison uses `>` because "offset" counts from 1.
     sql = 'SELECT key FROM facts WHERE stream IS NULL AND "offset" > ? AND value IS NULL LIMIT ?'
     return [key for (key,) in database.execute(sql, (read_watermark(database, place), limit))]
 

@@ -68,7 +68,7 @@ def _classify_stream(name: str) -> Literal["memory", "session", "contents", "own
 
 
 def _get_owner_hash(state: State, name: str) -> bytes:
-    """Return the index key of a space's sessions or an owner's data, or empty bytes for other kinds of stream."""
+    """Return the hash under which a space's sessions or an owner's data are indexed. Other streams return b""."""
     stream = state.stream(name)
     if stream and isinstance(stream.body, SpaceState):
         return hash_space(state, own_id(name))

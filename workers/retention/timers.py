@@ -22,7 +22,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import SECOND
 
 _GIVEN_CHECK_SECONDS = 3_600.0
-"""The delay before a kept shared memory is checked again."""
+"""How long to wait before checking again whether a shared memory must still be kept."""
 _RANGE_FACTS = 20
 """The number of facts that one proposal erases. The eraser removes the rest."""
 _PAGE_RECORDS = 1_000
@@ -62,12 +62,11 @@ class TimerPlan:
     """Decides which timers and grace periods are due, and which command each of them needs."""
 
     def __init__(self, due: RetentionIndex, rules: Rules, *, keep_given: bool) -> None:
-        """`due` finds the due records, and `rules` has the grace period."""
         self._due = due
         self._rules = rules
         self._keep_given = keep_given
         self._kept_until: dict[Due, float] = {}
-        """For each spared shared memory, the monotonic time at which to check it again."""
+        """Shared memories that had to be kept are not checked again until these monotonic times."""
 
     def list_steps(self, as_of: int, tenant: str | None) -> Iterator[TimerStep]:
         """Yield the steps of a pass at `as_of` (µs), in order, for one tenant or for all."""

@@ -13,7 +13,7 @@ _SLOW_SECONDS = 15.0
 
 
 class BatchLimit:
-    """The maximum number of commands in a partition's next transaction. It outlives restarts of the loop."""
+    """Limits the number of commands in a partition's next transaction. The limit survives restarts of the loop."""
 
     def __init__(self) -> None:
         self.commands = BATCH

@@ -24,7 +24,7 @@ class CommandIntake:
     """Selects the commands to decide in one partition. `holes` counts the skipped offsets."""
 
     holes: int = 0
-    _sought: int = -1  # the offset after the gap seen in the last read (rule 3)
+    _sought: int = -1  # The offset after the gap that the last read found (rule 3).
 
     def admit(self, following: int, first: int, records: Sequence[CommandRecord]) -> list[CommandRecord] | None:
         """Return the records to decide now, or None if the log must be read again from `following`.
@@ -54,7 +54,7 @@ class CommandIntake:
 
 
 def lost_commands(first: int, following: int) -> Corrupt:
-    """Build the error for a log that starts at `first`, beyond the next undecided offset `following`."""
+    """Build the error for commands that were deleted before they could be processed."""
     return Corrupt(
         f"the command log starts at offset {first}, but the next command to process is at {following}: "
         "unread commands have been deleted; to continue without them, "

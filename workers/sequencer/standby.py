@@ -39,15 +39,14 @@ class Standby:
         partitions: int = 1,
         on_page: Replayed = lambda *_: None,
     ) -> None:
-        """Set up the standby. `snapshot` opens the snapshot; `on_page` is called with the progress."""
         self._log = log
         self._open = snapshot
         self._partition = partition
         self._partitions = partitions
         self._on_page = on_page
         self._state: State | None = None
-        self._last_record: FactRecord | None = None  # the last one folded (rule 2)
-        self._reached_end = -1  # the log's end when everything was last folded; -1 makes the next round read
+        self._last_record: FactRecord | None = None
+        self._reached_end = -1  # The end offset at the last full catch-up. -1 forces the next round to read.
         self._folded_at = time.monotonic()
         self.has_failed_to_save = False
 
@@ -94,10 +93,10 @@ class Standby:
         return state
 
     async def _read_page(self) -> tuple[State, Sequence[FactRecord]]:
-        """Return a state whose facts are still in the log, and the records that follow it."""
+        """Read the next page of facts. The state is reset first if it no longer matches the log."""
         page = await self._read_from_last_record(_PAGE_FACTS)
         state = await self._load_state()
-        if not page or (len(page) == 1 and is_full_page(page, _PAGE_FACTS)):  # A large record fills a page alone.
+        if not page or (len(page) == 1 and is_full_page(page, _PAGE_FACTS)):  # A large record can fill a whole page.
             return state, await self._log.facts(self._partition, state.offset, _PAGE_FACTS)
         return state, page[1:]
 

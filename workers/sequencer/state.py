@@ -32,7 +32,7 @@ _Row = TypeVar("_Row", Written, Owned)
 
 
 class LoadedStream(NamedTuple):
-    """A saved stream, and all of its facts that are not erased, by version."""
+    """A stream loaded from the snapshot, with its remaining facts in version order."""
 
     stream: Stream
     written: Sequence[Written]
@@ -42,7 +42,10 @@ class Snapshot(Protocol):
     """Persistent storage for a state. If it is lost, the facts are replayed."""
 
     has_own_file: bool
-    """Whether the snapshot has its own file, separate from the log, which only saves write to."""
+    """Whether the snapshot is stored in its own file rather than in the log's file.
+
+    Only saves write to its own file.
+    """
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return the key for hashes, the next fact offset, the next command position, and the last command's id."""
@@ -127,7 +130,7 @@ class State:
         self.saved_at = time.monotonic()
         """The time of the last save attempt."""
         self.keeps_erased = False
-        """Whether the snapshot may still have the digests of facts that have been erased."""
+        """Whether the snapshot may still contain hashes of erased facts."""
 
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
@@ -140,23 +143,23 @@ class State:
 
         self._new = empty_delta()
         """The changes since the last save. They take precedence over the snapshot, and None is a deletion."""
-        # The contents of `_new.written` and `_new.owned`, grouped by stream and by owner for listing.
+        # Indexes of `_new.written` by stream and of `_new.owned` by owner.
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
         self._new_ordinals: dict[int, set[int]] = {}
         """The ordinals of the unsaved acceptances, by slot."""
 
         self._erased_up_to: dict[object, int] = {}
-        """For each listing, the version or ordinal up to which all saved rows are erased (see `_list_unchanged`)."""
+        """Lets `_list_unchanged` skip the erased rows at the start of each list."""
         self._accepted: dict[int, int] = {}
         """The ordinal of the newest acceptance that `apply` has seen in each slot."""
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
-        """The window's first and newest ordinals at the last count, keyed by slot and window size."""
+        """Caches the first and last ordinal of each idempotency window, by slot and window size."""
 
         self._prefetched_acceptances: dict[tuple[int, str], Acceptances] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
-        """The owners for which the snapshot is known to have no rows."""
+        """Owners that are known to have no rows in the snapshot."""
 
     def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NO_STREAMS) -> None:
         """Prefetch the snapshot rows needed by the next commands, given as (slot, command id) pairs.
@@ -237,7 +240,7 @@ class State:
         return self._new.tokens[key] if key in self._new.tokens else self._snapshot.token(stream, sequence)
 
     def list_acceptances(self, slot: int, command: str) -> Acceptances:
-        """Return the acceptances of a command id. Those that have left the window may still be among them."""
+        """Return the recorded acceptances of a command id, which may include expired ones."""
         key = (slot, command)
         if key in self._new.acceptances:
             return self._new.acceptances[key]
@@ -246,7 +249,7 @@ class State:
         return self._snapshot.acceptances([key]).get(key, ())
 
     def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
-        """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
+        """Return whether a command is no longer among the `size` most recently accepted ones in its slot.
 
         The idempotency window holds recently accepted commands, so that a retry is not executed again. An erasure calls
         this for each fact that it removes, and counting takes milliseconds, so the window's start is cached. An
@@ -261,7 +264,6 @@ class State:
         return ordinal < window_start
 
     def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
-        """Return the ordinals of the newest acceptances of a slot, newest first."""
         saved = {ordinal for ordinal, _ in self._snapshot.newest(slot, size)}
         return sorted(saved.union(self._new_ordinals.get(slot, ())), reverse=True)[:size]
 
@@ -295,7 +297,6 @@ class State:
         return [*(row for row in changed_rows if row), *saved]
 
     def _read_saved(self, stream: str, subject: str | None, limit: int, above: int) -> Sequence[Written]:
-        """Return facts from what `expect` loaded, or else from the snapshot."""
         prefetched = self._prefetched_facts.get(stream)
         if prefetched is None:
             return self._snapshot.list_facts(stream, subject, limit, above)
@@ -332,7 +333,7 @@ class State:
         limit: int,
         fetch: Callable[[int, int], Sequence[_Row]],
     ) -> list[_Row]:
-        """Return at most `limit` of the snapshot's first rows that have not changed since.
+        """Return the first `limit` rows of the snapshot that have no unsaved changes.
 
         A batch erasure starts with the lowest rows. The erased prefix is cached, so that it is skipped once and not
         again for each batch. `fetch(count, above)` returns up to `count` rows whose first field exceeds `above`.

@@ -59,7 +59,7 @@ class KafkaUsage:
         return len(await self.records(usage_filter))
 
     async def count_uncompacted(self, usage_filter: UsageFilter) -> Counter[int]:
-        """Count, by partition, the matching records that were removed or redacted but can still be read."""
+        """Count the matching records that were removed or redacted but not compacted yet, by partition."""
         latest_records: dict[bytes, UsageRecord] = {}
         counts = Counter[int]()
 
@@ -203,7 +203,7 @@ class KafkaUsage:
 def _take_record(
     selections: Sequence[UsageFilter], latest_records: dict[bytes, UsageRecord], fetched: ConsumerRecord
 ) -> None:
-    """Update `latest_records`, the newest matching usage record of each key, with a fetched record."""
+    """Apply a fetched record to `latest_records`, which keeps the newest matching record for each key."""
     key = fetched.key
     value = fetched.value
     if key is None or key == _SENTINEL or key.startswith(_USE):

@@ -28,11 +28,11 @@ CREATE INDEX IF NOT EXISTS usage_owner ON usage (tenant, invoker, agent) WHERE i
 CREATE INDEX IF NOT EXISTS usage_stream ON usage (stream) WHERE stream IS NOT NULL;
 CREATE TABLE IF NOT EXISTS last_uses (tenant TEXT, actor TEXT, at INTEGER, PRIMARY KEY (tenant, actor)) WITHOUT ROWID;
 """
-# SQL for "the record has search queries", and for the slot, which is three hex digits of the id in its key.
+# SQL expressions that check for search queries, and that extract the slot (three hex digits) from a key.
 _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
-"""Created at the first redaction, so that an older file can still be read on a read-only disk."""
+"""This index is only created by the first redaction, so that older files can still be opened on a read-only disk."""
 # Takes a JSON array of users to exclude because they are under a legal hold.
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
@@ -171,7 +171,7 @@ def _make_row(record: UsageRecord) -> tuple[object, ...]:
 
 
 def _build_selection(selection: UsageFilter, *, indexed: bool = False) -> tuple[str, tuple[object, ...]]:
-    """Return the table and condition that select records, as SQL, and the condition's values.
+    """Build the FROM and WHERE clauses for a selection, and return them with their parameters.
 
     Queries by stream or owner name their index explicitly, because SQLite would choose the time index and scan all of
     the tenant's rows. Pass `indexed` if the index on search queries exists.
