@@ -13,7 +13,7 @@ from bench.team.deployment import ROOT, SERVER
 COMMAND = "command"
 """The role of a measured command's process."""
 
-_STREAM_FIXED_MIB = 40
+_STREAM_FIXED_MIB = 48
 _OTHER_FIXED_MIB = 128
 _SILENT_CPU_SECONDS = 5.0
 _WRITE_SECONDS = 5.0  # the timeout of the gateway's liveness probe
