@@ -30,7 +30,7 @@ _GATHER_SECONDS = 1.0
 """How long to debounce requests, so that a busy partition's queue is not read after every batch."""
 _RETRY_SECONDS = 5.0
 _ROOM_BYTES = 8 << 20
-"""Enough for a block of long texts whose words all differ."""
+"""The free space needed to store a worst-case block, in which every word is different."""
 
 
 class BlockKeeper:
@@ -41,7 +41,7 @@ class BlockKeeper:
         self._store = store
         self._measure_room = measure_room
         self._requests: dict[int, float] = {}
-        """When to read each partition's queue next (`time.monotonic`), for the queues that may have work."""
+        """Maps each partition that may have queued work to the monotonic time at which to check it."""
         self._suspended: set[int] = set()
         self._requested = asyncio.Event()
 
@@ -76,7 +76,8 @@ class BlockKeeper:
 
         Schedules another turn unless the queue is empty. The turn is postponed if the store is low on space.
         """
-        del self._requests[partition]  # A request that arrives during this turn may bring work that the turn misses.
+        # Remove the request first, so that a new one arriving during this turn is not lost.
+        del self._requests[partition]
         if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:
             self._requests[partition] = time.monotonic() + _RETRY_SECONDS
             return

@@ -16,7 +16,7 @@ from time import monotonic
 from mnemolog.domain.values.errors import Unavailable
 
 _PROBE_SECONDS = 2.0
-"""The timeout of a probe. The retry uses a new connection, since the address may lead to another server by now."""
+"""The timeout for a probe. Each retry reconnects, in case the address now points to a different server."""
 
 
 class CircuitBreaker:
@@ -26,7 +26,7 @@ class CircuitBreaker:
     """
 
     def __init__(self, probe: Callable[[], Awaitable[object]], timeout: float) -> None:
-        """`probe` makes a cheap call, which bypasses the open breaker. `timeout` is the timeout of ordinary calls."""
+        """`probe` makes a cheap call that bypasses the open breaker. `timeout` is the timeout for ordinary calls."""
         self._probe = probe
         self._probe_seconds = min(_PROBE_SECONDS, timeout / 2)
         self._probing: asyncio.Task[None] | None = None
@@ -38,7 +38,7 @@ class CircuitBreaker:
             raise Unavailable(self._reason)
 
     def open(self, reason: str) -> None:
-        """Open the breaker: reject calls with this reason until the server answers the probe, even with an error."""
+        """Open the breaker. Calls fail with `reason` until the server responds to the probe, even if with an error."""
         if self._probing is None or self._probing.done():
             self._reason = reason
             self._probing = asyncio.create_task(self._probe_until_answered(), name="mnemolog-circuit-breaker")
@@ -49,7 +49,7 @@ class CircuitBreaker:
             await asyncio.wait([self._probing])
 
     async def _probe_until_answered(self) -> None:
-        _budget.set(None)  # The task has inherited the budget of the search that timed out.
+        _budget.set(None)  # Do not inherit the exhausted budget of the search that timed out.
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._probe_seconds):
@@ -68,7 +68,7 @@ class WaitBudget:
 
     @contextmanager
     def spend(self, limit: float) -> Iterator[float]:
-        """Count the time spent in the block as waiting, and yield how much of `limit` is left, in seconds."""
+        """Charge the time spent in the block to this budget. Yields the number of seconds left of `limit`."""
         self._count(1)
         try:
             yield limit - self._waited
@@ -76,7 +76,6 @@ class WaitBudget:
             self._count(-1)
 
     def _count(self, calls: int) -> None:
-        """Add the time since the last count if a call was pending, then change the number of pending calls."""
         now = monotonic()
         if self._pending_calls:
             self._waited += now - self._counted_at

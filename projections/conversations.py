@@ -39,8 +39,8 @@ async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd
     for row in undated.values():
         await consider(row)
 
-    # Then go back in time until no remaining row can qualify. Each page reads two extra rows: the one at `after`, which
-    # is skipped, and one to show that the rest are too old.
+    # Then page backwards in time until no remaining row can qualify. Each page reads two extra rows, because the row at
+    # `after` is skipped and one more is needed to know when to stop.
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:
@@ -56,7 +56,7 @@ async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd
 
 
 async def _find_hidden_until(selection: FilteredRows) -> dict[tuple[str, str], int]:
-    """Return, for each owner who is being erased, the timestamp before which all messages are hidden."""
+    """Map each owner who is being erased to the timestamp before which their messages are hidden."""
     hidden_until = {}
     for source in selection.sources:
         if source.owner is not None and source.owner in selection.hidden:
@@ -66,7 +66,7 @@ async def _find_hidden_until(selection: FilteredRows) -> dict[tuple[str, str], i
 
 
 async def count_erased_after(selection: FilteredRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
-    """Count the erased messages after `message` in its conversation, given the `later` ones that remain."""
+    """Count the erased messages that followed `message`. `later` lists the following messages that still exist."""
     # An erasure records the next message number. If there is a newer message, use its number instead.
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
     next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
@@ -76,7 +76,7 @@ async def count_erased_after(selection: FilteredRows, message: MessageRow, later
 
 
 async def _read_conversation(selection: FilteredRows, row: Row) -> ConversationSpan | None:
-    """Return a conversation's first and last visible message and their count, or None if it has none."""
+    """Summarise a conversation's visible messages, or return None if there are none."""
     owner = row["agent"], row["invoker"]
     partition = partition_of(slot_of(selection.tenant, *owner), selection.partitions)
     index = keys.by_key_or_group("messages", selection.tenant, "group", row["group"], *owner)

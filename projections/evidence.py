@@ -29,7 +29,7 @@ class Evidence(NamedTuple):
 
 
 async def find_evidence(store: Store, partitions: int, tenant: str) -> list[Evidence]:
-    """Return all of a tenant's shared memories that are kept for a hold, current or retired."""
+    """Return all of a tenant's shared memories that a legal hold protects, including retired ones."""
     finder = RecordFinder(store, partitions)
     holds_and_erasures = finder.scan_new(keys.index("persons", tenant), {})
     held_users = {row["user"] async for row in holds_and_erasures if row["what"] == "hold"}

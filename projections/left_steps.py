@@ -1,4 +1,4 @@
-"""Find steps whose question was withdrawn. They remain as a record of tool calls, but their text is ignored."""
+"""Find tool-calling steps whose question was withdrawn. Their calls stay on record, but their text is ignored."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ class NameLookup:
         self._partitions = partitions
 
     async def __call__(self, tenant: str, user: str, session: str | None, conversation: str | None) -> NamedStreams:
-        """Return the streams of a session and its space, and of the conversations with this name across all agents."""
+        """Look up a session and a conversation by name, across all agents. The session's space is included."""
         streams = await self._find_session(tenant, user, session) if session else set()
         if not conversation:
             return NamedStreams(streams, set())
@@ -48,7 +48,7 @@ class NameLookup:
             partition = partition_of(slot_of(tenant, agent, user), self._partitions)
             messages = keys.by_key_or_group("messages", tenant, "group", name, agent, user)
             for time, _, _ in await self._store.page(partition, messages, limit=1, newest_first=True):
-                # A conversation's row has the key of its stream, and is listed at the time of its newest message.
+                # A conversation's row is keyed by its stream, and indexed by the time of its newest message.
                 index = keys.by_owner("conversations", tenant, agent, user)
                 rows = await self._store.page(
                     partition, index, limit=1, matches=match_fields(group=name), after=(time, "")

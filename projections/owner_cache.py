@@ -20,7 +20,7 @@ from mnemolog.domain.values.errors import MnemologError
 
 _CHECK_SECONDS = 5.0
 _IDLE_CHECKS = 60
-"""The number of checks without a search after which an owner is evicted."""
+"""An owner is evicted after this many checks without a search."""
 _ENTRY_BYTES = 4_096
 """The overhead of an entry's objects, without any texts."""
 
@@ -49,7 +49,7 @@ class _Entry(Generic[_T]):
     searches: int = 0
     """How many searches are using the entry now."""
     is_suspect: bool = False
-    """Whether the last check overlapped a search, which may have read its rows before an erasure."""
+    """Whether to check the entry again, because a concurrent search may have read rows that were since erased."""
 
 
 class OwnerCache(Generic[_T]):
@@ -59,10 +59,9 @@ class OwnerCache(Generic[_T]):
         self._store = store
         self._entries: OrderedDict[Scope, _Entry[_T]] = OrderedDict()
         self._checkpoints: dict[int, Checkpoint | None] = {}
-        """For each partition, the checkpoint that was read before its entries were last validated."""
+        """Each partition's checkpoint as of the last validation."""
         self._most_bytes = most_bytes
         self.size = 0
-        """The approximate size in memory, in bytes."""
         self._checking: asyncio.Task[None] | None = None
 
     @asynccontextmanager
@@ -109,7 +108,7 @@ class OwnerCache(Generic[_T]):
         """Return the partitions with entries whose checkpoint has changed, or cannot be read."""
         moved_partitions = {entry.partition for entry in self._entries.values()}
         for partition in list(moved_partitions):
-            # A partition that cannot be read counts as moved, so each of its entries is checked.
+            # If a partition cannot be read, assume that it has changed and check all its entries.
             with suppress(MnemologError):
                 checkpoint = await self._store.read_checkpoint(partition)
                 if checkpoint == self._checkpoints[partition]:
@@ -120,7 +119,7 @@ class OwnerCache(Generic[_T]):
     async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
         """Evict an entry if it has been idle too long or may contain erased data. Otherwise, update its size.
 
-        It is validated only if its partition's checkpoint `has_moved`, or if it is suspect. A failed read counts as
+        Validation is skipped unless the partition has changed or the entry is suspect. An entry that cannot be read is
         invalid.
         """
         entry.idle += 1

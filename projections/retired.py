@@ -54,7 +54,7 @@ class SelectedMemories:
         if self.wanted.pinned and self.wanted.invoker is not None:
             return self._sort(await self._read_pinned(self.wanted.invoker), after)[skip:end]
 
-        # No index serves this filter, so pages are read and filtered until there are enough rows.
+        # There is no index for this filter, so read and filter pages until there are enough rows.
         rows: list[Row] = []
         while (end is None or len(rows) < end) and (batch := await self._read_page(0, _STEP_ROWS, after)):
             rows += [row for row in batch if row.get("pinned", False) == self.wanted.pinned]
@@ -79,7 +79,7 @@ class SelectedMemories:
         if self.wanted.retired is False:
             return await self._read_current(selection, skip, limit, after)
 
-        # The retired index is merged with the overdue rows or, if both kinds are wanted, with the whole current index.
+        # Merge the retired rows with the overdue ones, or with all current rows if both kinds are wanted.
         end = None if limit is None else skip + limit
         if self.wanted.retired:
             rows = await self._find_overdue(selection)
@@ -92,7 +92,7 @@ class SelectedMemories:
     async def _read_current(
         self, selection: FilteredRows, skip: int, limit: int | None, after: Place | None
     ) -> Sequence[Row]:
-        """Return a page of the current indexes, without the overdue rows. Usually there are none."""
+        """Return a page of current memories, skipping any that have expired but are not retired yet."""
         rows = await selection.page(skip, limit, after)
         are_all_current = all(is_current(row, self.now) for row in rows)
         if are_all_current and not skip:
@@ -101,7 +101,7 @@ class SelectedMemories:
         if are_all_current and not overdue:
             return rows
 
-        # Overdue rows may precede `skip`, so read from the start, with one extra row for each of them.
+        # Expired rows could shift the page, so read from the start, and fetch one extra row for each of them.
         longer_limit = None if limit is None else skip + limit + len(overdue)
         current = [row for row in await selection.page(0, longer_limit, after) if is_current(row, self.now)]
         return current[skip:][:limit]
@@ -124,7 +124,7 @@ class SelectedMemories:
         if self.wanted.retired is False:
             return await selection.count() - len(await self._find_overdue(selection))
 
-        # Of the current indexes, only the overdue rows count as retired.
+        # Expired rows count as retired even while they are still in the current indexes.
         unmoved_count = len(await self._find_overdue(selection)) if self.wanted.retired else await selection.count()
         return unmoved_count + await (await self._select("retired")).count()
 
@@ -152,7 +152,7 @@ class SelectedMemories:
         ]
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:
-        """Return all of the tenant's overdue rows in a partition, by reading the expiry index backwards from now."""
+        """Return all of the tenant's expired rows in a partition that have not been retired yet."""
         page = await self.store.page(
             partition, keys.expiry_index(self.tenant), newest_first=True, after=(self.now + 1, "")
         )

@@ -24,13 +24,13 @@ _work = ContextVar[_Work | None]("work", default=None)
 
 @contextmanager
 def share_work() -> Iterator[None]:
-    """Share the results of `compute_once` within the body, and with the tasks that it starts."""
+    """Cache the results of `compute_once` for the duration of the block, including in tasks that it starts."""
     work = _Work()
     token = _work.set(work)
     try:
         yield
     finally:
-        work.results = None  # Background tasks started here keep the context.
+        work.results = None  # Clear the results explicitly, because background tasks may keep the context alive.
         _work.reset(token)
 
 

@@ -1,1 +1,1 @@
-"""Embedding models: text to vector."""
+"""Embedding models, which convert text to vectors."""

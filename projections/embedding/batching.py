@@ -23,7 +23,7 @@ TURN_TOKENS = 2_048
 """The maximum tokens per batch, which takes a fraction of a second."""
 _MOST_PADDING_TOKENS = 24
 LONGEST_WINDOW = 1_024
-"""The maximum window in tokens. Attention memory is quadratic: about 200 MiB here, and 13 GiB at 8,192."""
+"""The maximum window in tokens. Attention needs quadratic memory: about 200 MiB at this size, and 13 GiB at 8,192."""
 
 
 class FairLock:
@@ -33,17 +33,14 @@ class FairLock:
     """
 
     def __init__(self) -> None:
-        """Create an unlocked lock."""
         self._gate = threading.Lock()
         self._model = threading.Lock()
 
     def __enter__(self) -> None:
-        """Wait for the lock."""
         with self._gate:
             self._model.acquire()
 
     def __exit__(self, *_: object) -> None:
-        """Release the lock."""
         self._model.release()
 
 

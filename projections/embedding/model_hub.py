@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
-"""The pinned commit, then the branch as a fallback for company mirrors that have nothing else."""
+"""Try the pinned commit first. Some company mirrors only serve the main branch."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
 _RETRY_DELAYS_SECONDS = (2, 5)
@@ -100,7 +100,7 @@ def _download_snapshot(model: BuiltinModel, revision: str, **options: Any) -> Pa
     from huggingface_hub.utils.tqdm import disable_progress_bars
 
     for name in ("httpx", "httpx2"):
-        logging.getLogger(name).setLevel(logging.WARNING)  # It logs each request.
+        logging.getLogger(name).setLevel(logging.WARNING)  # It would otherwise log every request.
     if not sys.stderr.isatty():
         disable_progress_bars()
     return Path(snapshot_download(model.repository, revision=revision, allow_patterns=_FILES, **options))

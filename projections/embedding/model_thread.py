@@ -10,11 +10,11 @@ from typing import Any, ParamSpec, TypeVar
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 _QUIET_SECONDS = 0.02
-"""How long urgent work has to submit its next step."""
+"""Background work waits this long for urgent work to submit its next step."""
 
 
 class ModelThread(ThreadPoolExecutor):
-    """A single-thread executor for one event loop. Submitted work waits for at most one background step."""
+    """A single-thread executor, used from one event loop. Urgent work waits for at most one background step."""
 
     def __init__(self) -> None:
         super().__init__(1, thread_name_prefix="mnemolog-embedding")

@@ -37,7 +37,7 @@ def folder_for(model: str, models: Path) -> Path:
     revision = revision_of(model)
     name = model if revision is None else f"{split(model)[0]}@{revision}"
     digest = hashlib.sha256(name.encode()).hexdigest()[:12]
-    # The end of a long name is the more specific part.
+    # Keep the end of a long name, which is more specific than the start.
     return models / f"{re.sub('[^A-Za-z0-9._-]+', '-', name).strip('-')[-_SLUG_CHARACTERS:]}-{digest}"
 
 
@@ -59,7 +59,8 @@ def _load_folder(model: str, folder: Path, precision: str) -> OnnxEmbedder:
     if find_builtin(model) is None:
         return OnnxEmbedder(folder)
     if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists() and not (folder / GRAPH).is_symlink():
-        with suppress(Exception):  # a read-only folder works without it, and loading reports a damaged one
+        # This is optional. The folder may be read-only, and any damage is reported on loading.
+        with suppress(Exception):
             minilm.write_token_graph(folder)
     return load_builtin(folder, _locate_lock(folder), precision)
 
@@ -120,19 +121,17 @@ def refusal(model: str, models: Path) -> str | None:
 
 
 def _write_draft(model: str, draft: Path) -> None:
-    """Write a prepared model into a folder, and check it. Raises the same errors as `prepare`."""
     if builtin := find_builtin(model):
         minilm.write(model, builtin, draft)
     else:
         torch_export.write(model, draft)
     try:
-        OnnxEmbedder(draft)  # not kept, because Windows cannot rename open files
+        OnnxEmbedder(draft)  # Close it again, because Windows cannot rename open files.
     except UnusableModelError as error:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 
 
 def _read_versions() -> dict[str, str]:
-    """Return the version of each export dependency, or "" if it is not installed."""
     versions = {}
     for library in _LIBRARIES:
         try:

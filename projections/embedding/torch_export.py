@@ -135,10 +135,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
     torch = import_module("torch")  # This hides the optional package from the type checker.
 
     class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # mypy does not see torch
-        """The model as one function."""
-
         def __init__(self) -> None:
-            """Register the model as a submodule."""
             super().__init__()
             self.model = torch_model
 
@@ -215,7 +212,6 @@ def _verify(exported: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None
 
 @contextmanager
 def _suppress_warnings() -> Iterator[None]:
-    """Suppress the exporters' own warnings and log messages."""
     levels = {logging.getLogger(name): logging.getLogger(name).level for name in _EXPORTER_LOGGERS}
     for logger in levels:
         logger.setLevel(logging.ERROR)

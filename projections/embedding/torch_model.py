@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger(__name__)
 _CHARACTERS_A_TOKEN = 4
-"""A rough mean, used only to size batches."""
+"""A rough average, used only to size batches."""
 _UNLIMITED_TOKENS = 1_000_000
-"""A reported limit above this means no limit."""
+"""Models that report a larger limit than this are treated as unlimited."""
 _DEFAULT_WINDOW_TOKENS = 512
 """The window used for a model that accepts any number of tokens."""
 
@@ -82,7 +82,7 @@ class SentenceTransformerEmbedder:
 
         self._model.eval()
         if self._model.device.type == "cpu":
-            self._model.float()  # on a CPU, half precision is slower, and its vectors do not have length 1
+            self._model.float()  # On a CPU, half precision is slower and does not produce unit vectors.
 
         self._name = f"{name}@{revision_of(model) if folder else self._read_commit()}"
         self._dimension = int(self._model.get_embedding_dimension())
@@ -151,7 +151,7 @@ class SentenceTransformerEmbedder:
         return np.asarray(encoded, dtype=np.float32)
 
     def _split_windows(self, texts: list[str]) -> dict[str, list[dict[str, list[int]]]]:
-        """Return the windows of each text that needs more than one, as the tokenizer's fields."""
+        """Tokenize the texts that do not fit in a single window, and return their windows."""
         if self._window is None:
             return {}
 
@@ -207,13 +207,13 @@ class HashingEmbedder:
         row = np.zeros(self.dimension, dtype=np.float32)
         for feature in _extract_features(text):
             code = zlib.crc32(feature.encode("utf-8", "surrogatepass"))
-            # One bit is the sign, so that unrelated texts are orthogonal on average.
+            # Use one bit of the hash as the sign, so that unrelated texts are orthogonal on average.
             row[(code >> 1) % self.dimension] += 1.0 if code & 1 else -1.0
         return normalise_vector(row)
 
 
 def _extract_features(text: str) -> Iterator[str]:
-    """Yield the words of a text and their trigrams, with the ends of words marked."""
+    """Yield the words of a text and their trigrams, including word boundary markers."""
     for word in re.findall(r"\w+", text.lower()):
         marked = f"<{word}>"
         yield marked

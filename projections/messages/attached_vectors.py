@@ -29,7 +29,7 @@ _BLOCK_NAME = "vectors"
 _STORED_FLOAT = np.dtype("<f2")
 _CHECKSUM_BYTES = 4
 _SAMPLE_MESSAGES = 16
-"""`has_any` looks at about this many evenly spaced messages, starting with the newest."""
+"""The approximate number of messages that `has_any` samples, evenly spaced from the newest."""
 _PAGE_MESSAGES = 500
 _LARGEST_CODE = 127
 _SCANNED_NUMBERS = 1 << 16
@@ -72,7 +72,7 @@ class AttachedVectors:
         ]
 
     def open_table(self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]) -> _Matrix:
-        """Return the vectors of an owner's table. Nothing is read yet."""
+        """Return a lazy view of the vectors for an owner's message table."""
         return _Matrix(self, partition, scope, table, spans)
 
 
@@ -88,12 +88,12 @@ class _Matrix:
         self._table = table
         self._block_store = BlockStore(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
-        """The places of each span whose vector block has not been loaded or written yet."""
+        """The table positions of each span whose vector block has not been loaded or written yet."""
         self._looked_up = 0
         """All messages before this position have been looked up at least once."""
         self._codes = np.zeros((0, 0), np.int8)
         self._scales = np.zeros(0, np.float32)
-        """The vector at a place is `_codes[place] * _scales[place]`. The table may be shorter or longer than these."""
+        """The vector at position `i` is `_codes[i] * _scales[i]`. The arrays may differ in length from the table."""
 
     @property
     def size(self) -> int:
@@ -107,7 +107,7 @@ class _Matrix:
         return any(await self._vectors.store.attachments(self._partition, _VECTOR, sample))
 
     async def find_embedded(self) -> None:
-        """Load the stored vectors that the table lacks, and write a block for each span that is now fully embedded."""
+        """Load any missing vectors, and store a block for each span that is now fully embedded."""
         table = self._table
         seal = self._vectors.seal
         spans = self._spans_without_block
@@ -140,7 +140,7 @@ class _Matrix:
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), vectors)
         cosines[:, :row_count] *= self._scales[:row_count]
 
-        # The weighted vector is first and the plain one last. A single vector serves as both.
+        # The first row is for the weighted vector and the last for the plain one. They may be the same row.
         return Cosines(cosines[0], cosines[-1])
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
@@ -158,7 +158,7 @@ class _Matrix:
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
         stored = await self._vectors.read(self._partition, _TOKENS, self._make_keys(places))
-        if stored and all(tokens is None for tokens in stored):  # The views were rebuilt, without their attachments.
+        if stored and all(tokens is None for tokens in stored):  # Rebuilding the views has removed the attachments.
             self._table.embedded[:] = False
         return {place: tokens for place, tokens in zip(places, stored, strict=True) if tokens is not None}
 

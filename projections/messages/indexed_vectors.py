@@ -19,10 +19,10 @@ from mnemolog.projections.messages.table import NONE, Mask, MessageTable, Places
 from mnemolog.projections.messages.vectors import NOT_COMPARED, Cosines, VectorQuery
 
 _ALL_UP_TO_MESSAGES = 400
-"""A history up to this size is compared in full, since selecting candidates would fetch as many cosines."""
+"""Histories up to this size are compared in full, because selecting candidates would not save any work."""
 _NEAREST_MESSAGES = 128
 _MOST_NEAREST_MESSAGES = 2_048
-"""A search for the nearest messages stops widening once it has asked for this many."""
+"""The upper limit when a nearest-neighbour search is widened."""
 _BEST_BY_WORDS = 96
 _NEWEST_MESSAGES = 16
 _WITH_NEIGHBOURS = 24
@@ -75,7 +75,7 @@ class _Points:
         return bool(self._table.embedded.any())
 
     async def find_embedded(self) -> None:
-        """Flag the messages that have vectors, newest first, until the total point count settles the rest."""
+        """Mark the messages that have vectors, newest first. Stop once the total count determines the rest."""
         embedded = self._table.embedded
         unmarked = np.flatnonzero(~embedded)[::-1]
         page_size = _FIRST_PAGE_MESSAGES
@@ -98,7 +98,7 @@ class _Points:
     async def compare(self, query: VectorQuery) -> Cosines:
         """Fetch cosines for every embedded message in a small table, or for candidates and a sample in a large one.
 
-        The sample's mean and variance stand in for the messages that are not compared.
+        The sample's mean and variance are used as estimates for the messages that are not compared.
         """
         table = self._table
         vectors = query.list_vectors()
@@ -119,7 +119,7 @@ class _Points:
             row[self._find_places(answer)] = list(answer.values())
 
         compared = ~np.isnan(cosines).any(axis=0)
-        if not compared[places].all():  # The index has lost points, so no flag can be trusted.
+        if not compared[places].all():  # The index has lost vectors, so reset the flags.
             table.embedded[:] = compared
 
         sample = sample[compared[sample]]
@@ -162,12 +162,12 @@ class _Points:
         return dict(zip(self._find_places(tokens), tokens.values(), strict=True))
 
     async def _choose_candidates(self, query: VectorQuery, nearest: Places) -> Places:
-        """Return the embedded messages that may rank high, and the neighbours that may raise their scores."""
+        """Select the embedded messages that may rank highly, and any neighbours that could raise their scores."""
         table = self._table
         by_words = select_top(np.where(query.wanted & (query.words > 0), query.words, -np.inf), _BEST_BY_WORDS)
         newest = select_top(np.where(query.wanted & ~table.by_assistant, table.time, -np.inf), _NEWEST_MESSAGES)
         rankings = [nearest, by_words, newest]
-        # The overall nearest messages may include none of a small selection, so search that selection, too.
+        # A global search could miss a small selection entirely, so search within the selection too.
         parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
         rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
 
@@ -186,7 +186,7 @@ class _Points:
             text_count = len(set(self._table.text_number[places].tolist()))
             if len(answer) < top or 2 * text_count >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
                 return places
-            top *= 4  # Copies of a repeated request have crowded out the other messages.
+            top *= 4  # Duplicates of one message have crowded out the others, so widen the search.
 
     def _find_places(self, identifiers: Collection[str]) -> list[int]:
         """Return the table positions of these ids, skipping unknown ones, since the index may be ahead of the table."""

@@ -1,4 +1,4 @@
-"""Token vectors for late interaction. Keeping only the signs ranks equally well in 3% of the space."""
+"""Token vectors for late interaction. Only their signs are stored, which ranks equally well in 3% of the space."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _BLOCK_MULTIPLICATIONS = 1 << 18
 
 
 def pack_tokens(tokens: Tokens | None) -> bytes:
-    """Pack the sign bits of a text's distinct tokens, without stop words. A long text keeps its rarest tokens."""
+    """Pack the sign bits of a text's distinct tokens, skipping stop words. Long texts keep only their rarest tokens."""
     if tokens is None:
         return b""
     first_positions: dict[int, int] = {}

@@ -33,7 +33,6 @@ from mnemolog.projections.vectors.points import (
 _COPIES = "copies"
 _BEGINNING = Checkpoint(0)
 _Copies = Mapping[str, Checkpoint]
-"""The copies of one checkpoint, by point id."""
 
 
 def make_message_checkpoint_id(partition: int) -> uuid.UUID:
@@ -44,7 +43,10 @@ def make_message_checkpoint_id(partition: int) -> uuid.UUID:
 async def read_copies(
     client: AsyncQdrantClient, name: str, first_id: uuid.UUID, expected_count: int = 1
 ) -> tuple[Checkpoint | None, _Copies]:
-    """Return the effective checkpoint, or None if a copy is missing, along with the copies. Raises Unavailable."""
+    """Read all copies of a checkpoint, and return the lowest along with the copies. Raises Unavailable.
+
+    The lowest is None if any copy is missing.
+    """
     ids = spread_id(first_id, expected_count)
     with translate_errors():
         records = await client.retrieve(name, list(ids), [*CHECKPOINT_FIELDS, _COPIES])
@@ -71,18 +73,21 @@ class Checkpoints:
         self._get_collection = get_collection
         self._make_id = make_id
         self._seen: dict[int, _Copies] = {}
-        """By partition, the copies as they were last read or written (rule 2)."""
+        """The copies that were last read or written for each partition (rule 2)."""
         self._unconfirmed: dict[int, _Copies] = {}
-        """By partition, the copies of a failed write that is not rolled back yet (rule 4)."""
+        """The copies of failed writes that still have to be rolled back (rule 4)."""
         self._shards: dict[int, int] = {}
-        """The collection's number of shards, as each partition's writer has looked it up."""
+        """Caches the collection's shard count for each partition's writer."""
 
     def is_loaded(self, partition: int) -> bool:
         """Return whether a partition's checkpoint has been read, which must happen before writing a batch."""
         return partition in self._seen
 
     async def load(self, partition: int) -> Checkpoint | None:
-        """Return a partition's checkpoint, or None. The next `save` replaces only that. Raises CollectionMissing."""
+        """Return a partition's checkpoint, or None. Raises CollectionMissing.
+
+        The next `save` only takes effect if the checkpoint still has this value.
+        """
         await self._roll_back(partition)
 
         name = self._get_collection().name
@@ -133,7 +138,7 @@ class Checkpoints:
         self._unconfirmed.pop(partition, None)
 
     async def _replace(self, partition: int, old: _Copies, new: _Copies) -> None:
-        """Write the `new` copies where the `old` ones are still stored. A missing copy is like one at offset 0."""
+        """Replace each copy that still has its `old` value. A missing copy counts as offset 0."""
         collection = self._get_collection()
         points_by_offset = defaultdict[int, list[models.PointStruct]](list)
         for identifier, checkpoint in new.items():

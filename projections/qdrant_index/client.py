@@ -29,9 +29,9 @@ REQUEST = "request"
 MESSAGE_CHECKPOINTS = "message_checkpoints"
 """A collection metadata flag. If set, a partition without a message checkpoint is embedded from the beginning."""
 _ORDERING = models.WriteOrdering.MEDIUM
-"""With `STRONG` ordering, a shard keeps its leader even if that node is down."""
+"""`STRONG` ordering would keep using a shard's leader even while that node is down."""
 _OLDEST_VERSION = (1, 17)
-"""The first version with both conditional upserts and update-only writes."""
+"""The first Qdrant version that supports both conditional upserts and update-only writes."""
 _SLUG_CHARACTERS = 80
 _VACUUM = models.OptimizersConfigDiff(deleted_threshold=0.01, vacuum_min_vector_number=100)
 """Rewrite a segment once 1% of it is deleted. Qdrant's default is 20%."""
@@ -68,7 +68,8 @@ class Collection:
 
 def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: Any) -> AsyncQdrantClient:
     """Return a client with a timeout of `seconds`. Nothing is sent yet. `options` are passed to httpx."""
-    port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
+    # This is only a default, and a port in the URL overrides it.
+    port = 443 if url.lower().startswith("https://") else 6333
     # The client's own version check prints from a thread; `ensure` checks the version instead.
     options["check_compatibility"] = False
     # This stops the client from scanning every number in a request for texts to embed. We never send texts.
@@ -84,7 +85,7 @@ async def _release_stream(request: Any, send: Callable[[Any], Awaitable[Any]]) -
     The cycle would keep megabytes of vectors alive until the next garbage collection, which is rare in a server.
     """
     response = await send(request)
-    response.stream = None  # The body is read by now.
+    response.stream = None  # The body has already been read.
     return response
 
 
@@ -108,7 +109,7 @@ def translate_errors() -> Iterator[None]:
     except QdrantException as error:
         message = f"Qdrant returned an error: {error}"
         raise Unavailable(message) from error
-    except ValueError as error:  # how the client's local mode reports a missing collection
+    except ValueError as error:  # The client's local mode raises this for a missing collection.
         if "not found" not in str(error):
             raise
         raise CollectionMissing(_describe_missing(str(error))) from error
@@ -165,7 +166,7 @@ async def delete(client: AsyncQdrantClient, collection: Collection, points: Sequ
 
 
 async def explain_single_copy(client: AsyncQdrantClient, collection: Collection) -> str:
-    """Return a warning if a clustered collection has no replicas, or "" if it has some or we cannot tell."""
+    """Return a warning if the collection is on a cluster but has no replicas. Otherwise, or if unsure, return ""."""
     try:
         with translate_errors():
             nodes = len(getattr(await client.cluster_status(), "peers", ()))
@@ -204,7 +205,7 @@ async def ensure(client: AsyncQdrantClient, collection: Collection) -> None:
 
 
 async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
-    """Return all collections of a deployment: the one in use, and those left by migrations."""
+    """Return all of a deployment's collections, including those left behind by migrations."""
     own_collections = []
     with translate_errors():
         for description in (await client.get_collections()).collections:
@@ -245,7 +246,7 @@ async def resolve_alias(client: AsyncQdrantClient, collection: Collection) -> st
 
 
 async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
-    """Return the model of the deployment's collection in use, if there is one. Raises Unavailable."""
+    """Return the model of the active collection, if there is one. Raises Unavailable."""
     active_name = await resolve_alias(client, Collection(app, "", 0))
     if active_name is None:
         return ()
@@ -316,7 +317,7 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
 
 
 async def _move_vectors_to_disk(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Have the server move an existing collection's vectors to disk, which it does in the background."""
+    """Ask the server to move a collection's vectors to disk in the background."""
     vectors = (await client.get_collection(collection.name)).config.params.vectors
     if isinstance(vectors, models.VectorParams) and not vectors.on_disk:
         await client.update_collection(collection.name, vectors_config={"": models.VectorParamsDiff(on_disk=True)})

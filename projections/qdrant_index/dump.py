@@ -35,7 +35,7 @@ class QdrantDump:
         return stored.offset if stored else None
 
     async def points(self) -> AsyncIterator[StoredPoint]:
-        """Yield all points except checkpoints, requests and markers of removed points."""
+        """Yield all stored vectors, skipping checkpoints, requests and tombstones."""
         for name in await self._list_collections():
             async for point in self._scroll_points(name):
                 yield point

@@ -30,7 +30,7 @@ class QdrantGuard:
                 async with asyncio.timeout(seconds_left):
                     return await call_next(request)
             except TimeoutError:
-                # A request that had little time left does not show that the server is down.
+                # Only open the breaker if the request had a fair share of the timeout.
                 if seconds_left > self.seconds / 2:
                     self._breaker.open(_NO_ANSWER)
                 raise Unavailable(_NO_ANSWER) from None

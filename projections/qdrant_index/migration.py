@@ -31,7 +31,7 @@ class IndexedModel(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MigrationResult:
-    """The result of a migration: how the two indexes compare, and whether the new one is in use now."""
+    """The result of a migration. `moved` is True if the new index is now in use."""
 
     compared: IndexComparison
     moved: bool
@@ -59,7 +59,7 @@ class Migration:
         self._new = new
 
     async def run(self, *, accept: bool = False) -> MigrationResult:
-        """Fill, compare, catch up, and switch the alias.
+        """Fill the new index, compare it with the old one, and switch the alias to it.
 
         If the comparison is poor, the alias is switched only with `accept`. Raises Unavailable. A retry resumes where
         the migration stopped.

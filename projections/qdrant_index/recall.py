@@ -22,7 +22,7 @@ _TOP = 10
 
 @dataclass(frozen=True, slots=True)
 class Recall:
-    """The result for one scope: its size, and the recall at 10 for each kind of query."""
+    """The measured recall at 10 in one scope, for each kind of query."""
 
     memories: int
     near: float
@@ -47,7 +47,7 @@ async def measure_recalls(
 
             stored = [np.asarray(record.vector, dtype=np.float32) for record in records]
             near = generator.sample(stored, min(samples, len(stored)))
-            # A sum has the direction of the mean, and a cosine ignores the length.
+            # Cosine similarity ignores length, so the sum is as good as the mean.
             between = [first + second for first, second in zip(near, reversed(near), strict=True)]
             near_recall = await _measure_recall(client, collection, scope_filter, near)
             between_recall = await _measure_recall(client, collection, scope_filter, between)

@@ -27,7 +27,7 @@ class RequestQueue:
 
     async def send(self, request: EmbeddingRequest) -> None:
         """Add a request, without waiting until it is applied. A duplicate replaces the earlier request."""
-        # The payload has the field `partition`, which tells audits that this point is not a text's vector.
+        # The `partition` field tells audits that this point is not a real vector.
         fields = {REQUEST: request.partition, **request._asdict()}
         point = models.PointStruct(id=_make_id(request), vector=[0.0] * self._collection.dimension, payload=fields)
         with translate_errors():

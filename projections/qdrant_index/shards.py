@@ -14,7 +14,7 @@ from itertools import count
 
 _PLACES_PER_SHARD = 100
 _UUID_PREFIX = struct.pack("<QQ", 1, 16)
-"""What Qdrant hashes before a UUID: the kind of id, and its length."""
+"""Qdrant prefixes a UUID with its type tag and length before hashing it."""
 _MASK = (1 << 64) - 1
 
 
@@ -39,14 +39,13 @@ def spread_id(first: uuid.UUID, shards: int) -> tuple[str, ...]:
 
 @cache
 def _make_ring(shards: int) -> list[tuple[int, int]]:
-    """Return the places of the ring as sorted pairs of hash and shard."""
     places = range(_PLACES_PER_SHARD)
     return sorted((_siphash(struct.pack("<II", shard, place)), shard) for shard in range(shards) for place in places)
 
 
 def _siphash(data: bytes) -> int:
     """Return SipHash-2-4 (Aumasson and Bernstein, 2012) of whole 64-bit words, with a key of zeros."""
-    # The text spells SipHash's four initial constants. The last word that is mixed in has the length in its top byte.
+    # These bytes are SipHash's four initial constants. The final word contains the length in its top byte.
     state = list(struct.unpack(">4Q", b"somepseudorandomlygeneratedbytes"))
     for word in (*struct.unpack(f"<{len(data) // 8}Q", data), len(data) << 56):
         state[3] ^= word
@@ -59,7 +58,7 @@ def _siphash(data: bytes) -> int:
 
 
 def _mix(state: list[int], rounds: int) -> None:
-    """Apply SipRounds in place. Each of a round's four steps names two words of the state, and their rotations."""
+    """Apply SipRounds in place. Each tuple below lists two state words and their rotations."""
     for left, right, left_bits, right_bits in ((0, 1, 32, 13), (2, 3, 0, 16), (0, 3, 0, 21), (2, 1, 32, 17)) * rounds:
         total = (state[left] + state[right]) & _MASK
         state[left] = _rotate(total, left_bits)

@@ -45,7 +45,10 @@ for n, key in ipairs(KEYS) do
   end
 end
 """)
-"""Runs inside a batch's transaction. KEYS are block hashes, and ARGV has the scores of the rows removed from each."""
+"""Deletes the blocks that contain removed rows, as part of a batch's transaction.
+
+KEYS are the block hashes, and ARGV lists the removed scores for each.
+"""
 
 QUEUE = f"""{LIST_BLOCKS}
 local function lacks_block(index, blocks)
@@ -84,4 +87,7 @@ The last member of a set is read with `REV`, because Kvrocks reaches rank -1 by 
 UPDATE_QUEUE = Script(f"""{QUEUE}
 for n, name in ipairs(ARGV) do update_queue(KEYS[1], name, KEYS[2 * n], KEYS[2 * n + 1]) end
 """)
-"""Runs at the end of a batch. KEYS are the queue, then each index and its blocks. ARGV has the index names."""
+"""Updates the queue at the end of a batch.
+
+KEYS are the queue, followed by each index and its blocks. ARGV lists the index names.
+"""

@@ -30,7 +30,7 @@ _CACHE_SECONDS = 0.1
 _AMPLE_BYTES, _AMPLE_CACHE_SECONDS = 1 << 30, 2.0
 _BACKOFF_SECONDS = 5.0
 _WAIT_SECONDS = 1.0
-"""The timeout for callers of a measurement, counted from its start."""
+"""How long callers wait for a measurement, counted from when it started."""
 _DISCOVERY_SECONDS = 60.0
 _LIMIT_NAMES = {"memory": "its memory", "disk": "the half of its disk that leaves room for an erasure's compaction"}
 _NO_LIMIT = (
@@ -90,7 +90,7 @@ class StoreCapacity:
         return self._usage
 
     async def measure_room(self) -> float:
-        """Return how many bytes can be added before the store is full, or infinity if unknown."""
+        """Return how many more bytes the store can accept, or infinity if this is unknown."""
         if not self._full_percent:
             return math.inf
 
@@ -123,12 +123,12 @@ class StoreCapacity:
 
     async def mark_stall(self) -> None:
         """Tell all gateways and routers that the store has refused a projector's batch."""
-        with suppress(Unavailable):  # A disk without room for the flag is measured as full anyway.
+        with suppress(Unavailable):  # If the disk has no space even for the flag, it is already reported as full.
             await self._wire.run(_MARK_STALL, [self._stall_key], _STALL_FLAG_SECONDS)
 
     async def clear_stall(self) -> None:
         """Remove the flag. A projector that is still stalled sets it again with its next attempt."""
-        with suppress(Unavailable):  # The flag expires.
+        with suppress(Unavailable):  # The flag will expire on its own.
             await self._wire.ask(("DEL", self._stall_key))
 
     async def close(self) -> None:
@@ -177,7 +177,7 @@ class StoreCapacity:
 
     async def _read_disk_usage(self, link: Link) -> Usage | None:
         info = await link.read_info("keyspace", "rocksdb")
-        if info.get("is_compacting") == "yes":  # `used_db_size` then includes the finished files of the copy.
+        if info.get("is_compacting") == "yes":  # During a compaction, `used_db_size` also counts the new files.
             return self._usage if self._usage and self._usage.resource == "disk" else None
         return parse_disk_usage(info)
 
@@ -189,15 +189,16 @@ def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
 
 
 def parse_disk_usage(info: Mapping[str, str]) -> Usage:
-    """Return Kvrocks' data size, and the largest size at which a compaction still fits (0 if unknown).
+    """Return Kvrocks' data size and its limit, which is 0 if unknown. The limit leaves room for a compaction.
 
     Other programs' files only lower the limit.
     """
-    used = int(info.get("used_db_size", 0)) + int(info.get("cur_mem_tables", 0))  # A compaction writes these out, too.
+    # Compaction also writes the memtables to disk.
+    used = int(info.get("used_db_size", 0)) + int(info.get("cur_mem_tables", 0))
     capacity = int(info.get("disk_capacity", 0))
     free = capacity - int(info.get("used_disk_size", 0))
 
     usable = used + free
     if info.get("is_compacting") == "yes":
-        usable += used  # The unfinished copy has taken up to this much of the free disk.
+        usable += used  # The running compaction may be using up to this much extra space.
     return Usage("disk", used, min(usable, capacity) // 2)

@@ -1,4 +1,4 @@
-"""Read everything in the live version of the views in Redis, for an audit, byte for byte."""
+"""Read the raw contents of the live views in Redis, for an audit."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _STEP_ITEMS = 500
 _SHORT_LIST_OFFSETS = 20
 _ATTEMPTS = 10
 _WRONG_MEMBER = (0, "?")
-"""Replaces a member whose score was altered. No row has this key, so the index's digest cannot match."""
+"""A placeholder for a member with an altered score. It matches no row, so the audit will report the index."""
 
 
 class RedisDump:
@@ -35,7 +35,7 @@ class RedisDump:
             stored = parse_checkpoint(text)
             if not isinstance(stored, str):
                 return None if stored == DISCARDED else stored
-            # A string is the version that the partition has moved to.
+            # A string means that the partition has moved to that version.
             self._versions.follow(partition, stored)
         return None
 
@@ -70,7 +70,7 @@ class RedisDump:
                 yield StoredIndex(name, 0, 0)
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
-        """Return the names of the lists that lack some of these fact offsets."""
+        """Return the names of the offset lists that are missing any of their expected offsets."""
         layout = await self._versions.names(partition)
         incomplete_lists = list[str]()
         # Most lists belong to a single memory and are short, so their first pages are fetched together.
@@ -92,7 +92,7 @@ class RedisDump:
         await self._redis.close()
 
     async def _digest_index(self, layout: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
-        """Return the digest and the number of an index's members, given their first page."""
+        """Read the rest of an index after its first page, and return its digest and size."""
         stem = stem_of(index)
         # WITHSCORES gives [member, score, member, score, ...].
         members = page[::2]
@@ -109,7 +109,7 @@ class RedisDump:
                 break
             members, scores = await self._read_members_after(layout.index(index), members[-1])
 
-        # Pages may miss a member with another score, but the set counts it.
+        # Paging can miss members with a wrong score, so ask Redis for the size.
         if size >= _STEP_ITEMS:
             (size,) = await self._redis.ask(("ZCARD", layout.index(index)))
         return digest, size
@@ -117,7 +117,8 @@ class RedisDump:
     async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
         """Return a set's next members and their scores. Paging by rank would make Kvrocks scan all earlier members."""
         (page,) = await self._redis.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
-        members = sorted(member for member in page if member > last)  # Other scores may break the order.
+        # Members with a wrong score can arrive out of order.
+        members = sorted(member for member in page if member > last)
         return members, (await self._redis.ask(("ZMSCORE", key, *members)))[0] if members else []
 
     async def _find_dangling_names(self, layout: PartitionKeys) -> AsyncIterator[str]:
@@ -131,7 +132,10 @@ class RedisDump:
             last = page[-1]
 
     async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
-        """Yield pages of Redis keys: those in `only`, which need not exist, or else all with the prefix."""
+        """Yield pages of the keys in `only`, whether or not they exist.
+
+        If `only` is None, scan for the prefix instead.
+        """
         if only is not None:
             for start in range(0, len(only), _STEP_ITEMS):
                 yield [key.encode() for key in only[start : start + _STEP_ITEMS]]

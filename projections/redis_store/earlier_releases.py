@@ -29,7 +29,7 @@ class EarlierViews:
         self._partitions = range(partitions)
 
     async def read_offsets(self, *partitions: int) -> dict[PartitionKeys, int]:
-        """Return the views of these partitions, or of all, each with the fact offset that they have reached."""
+        """Return the fact offset that each old view has reached, for the given partitions or for all partitions."""
         offsets = {}
         for release in _RELEASES:
             (live,) = await self._wire.ask(("GET", live_key(self._app, release)))
@@ -38,7 +38,7 @@ class EarlierViews:
                     names = PartitionKeys(self._app, version, partition, release)
                     (checkpoint,) = await self._wire.ask(("GET", names.checkpoint))
                     if checkpoint is not None:
-                        # A checkpoint's text begins with its offset. Any other text counts as behind every log.
+                        # A valid checkpoint starts with its offset. Treat anything else as infinitely far behind.
                         offset = checkpoint.partition(b" ")[0]
                         offsets[names] = int(offset) if offset.isdigit() else -1
         return offsets
@@ -51,10 +51,9 @@ class EarlierViews:
 
 
 class AbandonedViews:
-    """Deletes the earlier views of a partition once they have been stalled behind the log for ten minutes."""
+    """Deletes the views of earlier releases once they have stopped following the log for ten minutes."""
 
     def __init__(self, views: EarlierViews, partition: int, clock: Callable[[], float] = time.monotonic) -> None:
-        """`clock` returns seconds."""
         self._views = views
         self._partition = partition
         self._clock = clock

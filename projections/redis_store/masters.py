@@ -23,7 +23,7 @@ async def list_masters(link: Link) -> list[tuple[str, int]]:
             host, _, port = address.partition("@")[0].rpartition(":")
             addresses[node_id] = host, int(port)
 
-    # Only this reply has the endpoints that clients are meant to use, such as host names.
+    # Prefer the addresses from CLUSTER SLOTS, since only they include the host names that clients should use.
     for _, _, (host, port, node_id, *_), *_ in slot_ranges:
         addresses[node_id.decode()] = (host or b"").decode(), port
     return sorted(set(addresses.values()))

@@ -14,12 +14,12 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script, ScriptCall
 
 _MOST_READS = 16
-"""Each read waits for every reply in its batch, and a reply can be a megabyte."""
+"""Batches are kept small, because each read waits for all replies and a reply can be a megabyte."""
 
 
 @dataclass(slots=True)
 class _Batch:
-    """Reads that are sent together. If their sender is cancelled, the batch ends with neither replies nor an error."""
+    """A group of pipelined reads. If the sending task is cancelled, the batch ends without replies or an error."""
 
     calls: list[ScriptCall]
     ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -53,7 +53,7 @@ class ReadPipeline:
         return batch.replies[place]
 
     async def _send_batch(self, first: ScriptCall) -> Any:
-        """Send a call together with any that join it, and return its own reply."""
+        """Start a batch with this call, send it, and return the call's reply."""
         batch = _Batch([first])
         try:
             await self._collect_calls(first.keys[0], batch)

@@ -83,7 +83,7 @@ class PartitionKeys:
 
     @property
     def block_queue(self) -> str:
-        """The key of the queue of indexes that lack blocks (`block_scripts.py`)."""
+        """The key of the queue of indexes that need new blocks (see `block_scripts.py`)."""
         return self.prefix + "block-queue"
 
     def row(self, key: str) -> str:
@@ -95,7 +95,7 @@ class PartitionKeys:
         return f"{self.prefix}i:{name}"
 
     def blocks(self, index: str) -> str:
-        """Return the key of the hash with the blocks of an index."""
+        """Return the key of the hash that stores an index's blocks."""
         return f"{self.prefix}b:{index}"
 
     def offsets(self, name: str) -> str:
@@ -105,19 +105,19 @@ class PartitionKeys:
 
 @dataclass(slots=True)
 class _Row:
-    """A row during a batch; `fields` is None while it does not exist."""
+    """The working copy of a row during a batch. `fields` is None if the row does not exist."""
 
     fields: dict[str, Any] | None
     places: Places
     before: Places
-    """The row's places before the batch."""
+    """The row's index entries before the batch."""
 
 
 class Plan:
-    """The combined changes of a batch, row by row. Raises ValueError or TypeError for values that cannot be stored."""
+    """The net effect of a batch on each row. Raises ValueError or TypeError for values that cannot be stored."""
 
     def __init__(self, ops: Sequence[Op], stored: Mapping[str, bytes | None], start: int) -> None:
-        """`stored` has every row that the operations name. Fact offsets below `start` are already in their lists."""
+        """`stored` must include every row that `ops` refer to. Fact offsets below `start` have already been listed."""
         self._rows = {key: _load(key, row) for key, row in stored.items()}
         self._appended: dict[str, list[int]] = defaultdict(list)
         for op in ops:
@@ -126,8 +126,8 @@ class Plan:
             else:
                 _apply_op(self._rows[op.key], op)
 
-        # The net changes by index: the members to remove, their scores (whose blocks must go), and the arguments of
-        # ZADD, in which each member follows its Redis score of 0.
+        # Collect the net changes per index. `_leaving` lists the members to remove, and `_vacated` their scores, whose
+        # blocks must be deleted. `_entering` lists the arguments for ZADD.
         self._leaving: dict[str, list[bytes]] = defaultdict(list)
         self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
@@ -149,7 +149,7 @@ class Plan:
         return [index for index in self._leaving if index not in self._entering]
 
     def commands(self, names: PartitionKeys, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
-        """Yield the Redis commands. `sizes` has the current size of each `shrinking` index."""
+        """Yield the Redis commands for the batch. `sizes` gives the current size of each `shrinking` index."""
         prefix = names.rows
         dropped_keys = list[str]()
         keys_and_values = list[str | bytes]()
@@ -192,7 +192,6 @@ def _load(key: str, stored: bytes | None) -> _Row:
 
 
 def _apply_op(row: _Row, op: RowOp) -> None:
-    """Apply an op to a row in memory."""
     match op:  # Common cases come first and avoid captures, which would double their cost.
         case Rank():
             row.fields = row.fields or {}
@@ -212,7 +211,7 @@ def _apply_op(row: _Row, op: RowOp) -> None:
 
 
 def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> list[RedisCommand]:
-    """Split a command into several with a bounded number of arguments. Return no command if there are no arguments."""
+    """Split a command to limit its number of arguments. Returns an empty list if there are no arguments."""
     if len(arguments) <= _MAX_COMMAND_ARGUMENTS:
         return [(*command, *arguments)] if arguments else []
     return [

@@ -11,7 +11,7 @@ from mnemolog.projections.redis_store.client import RedisNode, RedisTransport, S
 
 
 async def find_unreachable(wire: RedisTransport, keys: Iterable[str]) -> dict[str, str]:
-    """Return the error for each unreachable key. This takes one round trip per node unless slots are moving."""
+    """Return an error message for each unreachable key. This takes one round trip per node unless slots are moving."""
     errors: dict[str, str] = {}
 
     async def probe_key(key: str) -> None:

@@ -3,7 +3,7 @@
 Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
 that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
 
-In the Lua, `at` is the stored checkpoint. The note below each script reads "keys; arguments -> results".
+In the Lua code, `at` is the stored checkpoint.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def _make_script(body: str) -> Script:
 def _make_writing_script(body: str) -> Script:
     """Build a script that takes the checkpoint key as its last argument.
 
-    In `KEYS`, it would abort a WATCH on Kvrocks.
+    Passing it in `KEYS` would abort a WATCH on Kvrocks.
     """
     return Script(f"local at = redis.call('GET', ARGV[#ARGV]){_PRELUDE}{body}")
 
@@ -39,7 +39,10 @@ for n = 2, #KEYS do
 end
 return found
 """)
-"""KEYS checkpoint, rows; ARGV `places` for each row whose fields are not needed -> checkpoint, rows."""
+"""Read rows along with the checkpoint.
+
+KEYS are the checkpoint and the rows. If a row's ARGV is `places`, only its index entries are returned.
+"""
 
 PUT_BLOCK = _make_writing_script(f"""{QUEUE}
 local rows = tonumber(ARGV[6])
@@ -55,8 +58,8 @@ return {{at}}
 """)
 """Store a block.
 
-KEYS index, its blocks, the queue; ARGV the flag of discarded views, two bounds, span, name, value, the index's name,
-checkpoint -> checkpoint.
+KEYS are the index, its blocks and the queue. ARGV are the marker for discarded views, the two bounds, the block's span,
+name and value, the index name and the checkpoint key. Returns the checkpoint.
 """
 
 ROTATE_QUEUE = _make_writing_script(f"""{QUEUE}
@@ -68,7 +71,11 @@ for _, block in ipairs(list_blocks(ARGV[1] .. name)) do
 end
 return {{at, name, spans}}
 """)
-"""KEYS queue; ARGV what keys of blocks begin with, checkpoint -> checkpoint, the first index, its blocks' fields."""
+"""Move the first queued index to the back of the queue.
+
+KEYS is the queue. ARGV are the prefix of block keys and the checkpoint key. Returns the checkpoint, the index name and
+the field names of its blocks.
+"""
 
 BLOCKS = _make_script(f"""{LIST_BLOCKS}
 local blocks, found = list_blocks(KEYS[2]), {{at}}
@@ -81,17 +88,25 @@ for _, block in ipairs(blocks) do
 end
 return found
 """)
-"""KEYS checkpoint, the blocks of an index; ARGV name, start, limit -> checkpoint, pairs of field and value."""
+"""Read a page of blocks.
+
+KEYS are the checkpoint and an index's blocks. ARGV are the name, start and limit. Returns the checkpoint and (field,
+value) pairs.
+"""
 
 COUNT = _make_script("return {at, redis.call('ZCARD', KEYS[2])}")
-"""KEYS checkpoint, index -> checkpoint, members."""
+"""Return the checkpoint and the size of an index. KEYS are the checkpoint and the index."""
 
 NAMES = _make_script("""
 local names, sizes = redis.call('ZRANGE', KEYS[2], ARGV[2], ARGV[3], 'BYLEX', 'LIMIT', 0, ARGV[4]), {}
 for n, name in ipairs(names) do sizes[n] = redis.call('ZCARD', ARGV[1] .. name) end
 return {at, names, sizes}
 """)
-"""KEYS checkpoint, directory; ARGV what keys of indexes begin with, both bounds, limit -> checkpoint, names, sizes."""
+"""List indexes by name.
+
+KEYS are the checkpoint and the directory. ARGV are the prefix of index keys, the two bounds and the limit. Returns the
+checkpoint, the names and the sizes.
+"""
 
 OFFSETS = _make_script("""
 local size, limit = redis.call('LLEN', KEYS[2]), tonumber(ARGV[3])
@@ -110,7 +125,11 @@ local first, stop = rank_of(tonumber(ARGV[1])), rank_of(tonumber(ARGV[2]))
 if ARGV[4] == 'last' then first = math.max(first, stop - limit) else stop = math.min(stop, first + limit) end
 return {at, first < stop and redis.call('LRANGE', KEYS[2], first, stop - 1) or {}}
 """)
-"""KEYS checkpoint, list; ARGV start, below, limit, `first` or `last` -> checkpoint, offsets."""
+"""Read a range of an offset list.
+
+KEYS are the checkpoint and the list. ARGV are the start, the end, the limit, and `first` or `last`. Returns the
+checkpoint and the offsets.
+"""
 
 PAGE = _make_script(r"""
 local whole, bytes, matches = ARGV[2] == 'rows', tonumber(ARGV[3]), tonumber(ARGV[4])
@@ -140,10 +159,19 @@ for n, member in ipairs(members) do
 end
 return {at, #members, seen, seen > 0 and members[seen] or '', sure, found, lost}
 """)
-"""One step through an index.
+"""Scan part of an index.
 
-KEYS checkpoint, index; ARGV what keys of rows begin with, `rows` or `count`, bytes to look at, number of matches, the
-index's stem, the matches' fields, hows and JSON texts, then ZRANGE's own arguments -> checkpoint, members in reach,
-members seen, the last of these, how many certainly fit (`count` only), members and rows that may fit (JSON escapes may
-look like text), and how many members have no row: none, unless Redis has evicted some.
+KEYS are the checkpoint and the index. ARGV are the prefix of row keys, the mode (`rows` or `count`), the byte limit,
+the number of filters and the index's stem. Each filter's field, operator and JSON text come next, followed by the
+arguments for ZRANGE.
+
+The reply contains:
+
+1. The checkpoint.
+2. The number of members in the range.
+3. The number of members that were examined.
+4. The last member examined.
+5. The number of definite matches, in `count` mode only.
+6. The members and rows of possible matches. JSON escapes can cause false positives.
+7. The number of members without a row, which is 0 unless Redis has evicted keys.
 """

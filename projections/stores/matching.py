@@ -62,7 +62,7 @@ def _list_required_texts(condition: Condition) -> Iterator[str]:
         if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # no particular key is required
             continue
 
-        # The key "a.b" requires `b":`. Without the opening quote, that fits both {"a":{"b":1}} and {"a.b":1}.
+        # For the key "a.b", search for `b":`. Without the opening quote, this matches both {"a":{"b":1}} and {"a.b":1}.
         yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
         single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
         if isinstance(single_value, str) and parse_time(single_value) is None:  # timestamps have many formats

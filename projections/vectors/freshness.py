@@ -17,10 +17,13 @@ from mnemolog.domain.ports.storage import Row, Scope, Store, Vectors
 from mnemolog.projections.views import keys
 
 WaitIndexed = Callable[[int, int, float], Awaitable[bool]]
-"""Waits until a partition's index has reached a fact offset: (partition, offset, seconds) -> False on a timeout."""
+"""A callback that waits for the index to reach a fact offset.
+
+It takes the partition, offset and timeout, and returns False on timeout.
+"""
 
 _USUAL_LOOKUPS, _MOST_LOOKUPS = 16, 256
-"""The usual and the maximum number of memories to look up. With more new memories, a search waits for the index."""
+"""The usual and maximum number of memories to look up. If more have changed, a search waits for the index instead."""
 _POLL_SECONDS = 0.1
 
 
@@ -54,7 +57,7 @@ class Freshness:
     async def count_missing(
         self, partition: int, scope: Scope, vector: Sequence[float], before: float = math.inf
     ) -> int:
-        """Count the scope's memories that changed `before` an offset and are missing from the index.
+        """Count the memories in a scope that changed before an offset but are not indexed yet.
 
         If there are many, the count may include some that were indexed early or changed later.
         """
@@ -67,7 +70,7 @@ class Freshness:
             if sum(offset >= checkpoint for offset, _, _ in entries) <= limit:
                 changed_rows = [row for offset, _, row in entries if checkpoint <= offset < before]
                 if missing := await self._find_missing(scope, vector, changed_rows):
-                    # A memory may have been changed or deleted since it was read, including in the index.
+                    # Recheck the rows, because a memory may have been changed or deleted in the meantime.
                     rows = await self._store.rows(partition, [key for _, key, row in entries if row["id"] in missing])
                     return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
                 return 0

@@ -19,7 +19,7 @@ _CHECKPOINT_FACTS = 1_000
 """The checkpoint is stored after this many facts, even if no memory has changed."""
 
 SelectMessages = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
-"""Selects the ids of the erased messages that are in the index, or that may still be added to it."""
+"""A callback that narrows erased message ids down to those that are in the index or may still be added."""
 
 
 class IndexWriter:
@@ -42,7 +42,8 @@ class IndexWriter:
         """Write a batch's changes together with the new checkpoint, and return the offset after the batch."""
         reached = advance_checkpoint(self._reached, records)
         is_due = reached.offset - self.stored.offset > _CHECKPOINT_FACTS
-        # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
+        # Advance the checkpoint even if there are no points, since a search may be waiting for a text that was removed
+        # or cannot be embedded.
         if removed_ids or any(map(is_about_memory, records)) or is_due:
             await self._vectors.apply(self._partition, points, await self._list_removals(records, removed_ids), reached)
             self.stored = reached
@@ -54,17 +55,17 @@ class IndexWriter:
         await self.add(())
 
     async def add(self, points: Sequence[Point]) -> None:
-        """Write points ahead of the checkpoint."""
+        """Write points without advancing the checkpoint."""
         await self._vectors.apply(self._partition, points, (), self.stored)
 
     async def remove(self, records: Sequence[FactRecord], removed_ids: set[str]) -> None:
-        """Apply the removals of these records ahead of the checkpoint."""
+        """Apply the removals in these records without advancing the checkpoint."""
         await self._vectors.apply(self._partition, (), await self._list_removals(records, removed_ids), self.stored)
 
     async def remove_existing(self, removed_ids: set[str]) -> None:
         """Delete the points that exist for these ids. This works even if the index is full."""
         if stored_ids := await self._vectors.find_stored(sorted(removed_ids)):
-            with suppress(IndexFull):  # Only the tombstones are missing then, and a later batch writes those.
+            with suppress(IndexFull):  # Only the tombstones fail to be written, and a later batch will add them.
                 await self._vectors.apply(self._partition, (), stored_ids, self.stored)
 
     async def _list_removals(self, records: Sequence[FactRecord], removed_ids: set[str]) -> list[str]:

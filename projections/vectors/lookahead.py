@@ -29,7 +29,7 @@ _PRIORITY_CHARACTERS = 1_000
 _PRIORITY_TEXTS = 8
 """The number of texts per owner that are indexed early from each page."""
 _MAX_CACHED_POINTS = 10_000
-"""This many points take about 30 MB."""
+"""The cache limit, which corresponds to about 30 MB."""
 _RUN_SECONDS = 0.2
 """The time limit of one run, so that the regular batches also make progress."""
 _PAUSE_SECONDS = 0.2
@@ -37,16 +37,15 @@ _PAUSE_SECONDS = 0.2
 
 
 class Lookahead:
-    """Owns the log positions beyond the indexer's current batch, and the points that were indexed early."""
+    """Reads ahead of the indexer's current batch, and caches the points that it indexes early."""
 
     def __init__(self, reader: MemoryReader, maker: PointMaker, writer: IndexWriter) -> None:
         self._reader = reader
         self._maker = maker
         self._writer = writer
         self._offset = 0
-        """Where `run` continues."""
         self._removals_offset = 0
-        """Where `apply_removals` continues. That method skips texts, so it cannot share `_offset`."""
+        """`apply_removals` needs its own offset, because it skips texts that `run` still has to embed."""
         self._next_run = 0.0
         self._points: dict[str, Point] = {}
         """The points that were indexed early, by memory id."""
@@ -59,7 +58,7 @@ class Lookahead:
         self._points.clear()
 
     async def embed_batch(self, texts: Sequence[ScopedText], batch_end: int, started_at: float) -> list[Point] | None:
-        """Return the points of a regular batch, and look past `batch_end` between embedding steps.
+        """Embed a regular batch, pausing between steps to handle urgent changes after `batch_end`.
 
         Cached points are reused, and points that become outdated in the meantime are dropped. Returns None if the
         embedding budget runs out.
@@ -86,7 +85,7 @@ class Lookahead:
             self._points.pop(identifier, None)
 
     async def run(self, end: int) -> None:
-        """Apply removals and index a few short texts per owner, between the last embedded batch and `end`."""
+        """Handle the urgent changes up to `end`: apply removals, and index a few short texts per owner."""
         deadline = time.monotonic() + _RUN_SECONDS
         while self._offset < end and len(self._points) < _MAX_CACHED_POINTS and time.monotonic() < deadline:
             page = await self._reader.read_page(self._offset, _PAGE_FACTS)
@@ -127,7 +126,7 @@ class Lookahead:
             self._next_run = time.monotonic() + _PAUSE_SECONDS
 
     def _is_outdated(self, point: Point) -> bool:
-        """Return whether a point's memory was removed or got a newer text while the point was being embedded."""
+        """Return whether a memory was removed or changed while its point was being embedded."""
         newer = self._points.get(point.id)
         return point.id in self._removed_ids or (newer is not None and newer.version > point.version)
 
@@ -147,7 +146,6 @@ class Lookahead:
 
 
 def _take_few_per_owner(texts: Iterable[ScopedText]) -> list[ScopedText]:
-    """Return the first few texts of each owner."""
     counts = Counter[Scope]()
     selected = []
     for text in texts:

@@ -21,7 +21,7 @@ _PREFETCH_SECONDS = 1.0
 
 
 class Page(NamedTuple):
-    """The records from the offset `start` up to, but not including, `end`. `read_at` is a monotonic timestamp."""
+    """A page of records from `start` (inclusive) to `end` (exclusive). `read_at` is a monotonic timestamp."""
 
     records: Sequence[FactRecord]
     start: int
@@ -70,7 +70,7 @@ class MemoryReader:
         self._prefetched = None
 
     async def cut_page(self, page: Page, end: int) -> tuple[Sequence[FactRecord], bool]:
-        """Return a page's records before an offset, and whether there are definitely none."""
+        """Return the records in a page that precede `end`. The flag is True if the range is known to be empty."""
         if records := [record for record in page.records if record.offset < end]:
             return records, False
         return [], bool(page.records) or await self._has_only_markers(page.start, end)

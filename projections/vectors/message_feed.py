@@ -41,13 +41,13 @@ _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 BATCH_MESSAGES = 128
 _BATCH_BYTES = 96 << 10
-"""The size limit for a batch's facts. The model returns 1.5 kB per token."""
+"""The size limit for a batch's facts. It is small because the model's output takes 1.5 kB per token."""
 _BATCH_INTERVAL_SECONDS = 0.5
-"""The minimum interval between small batches, whose request overhead would exceed the embedding cost."""
+"""Small batches are sent at most this often, because their request overhead exceeds the cost of embedding."""
 _QUEUED_MESSAGES = 2_000
 _PAGE_FACTS = 500
 _CHECKPOINT_FACTS = 1_000
-"""Facts without a message move the checkpoint only in steps of this size."""
+"""If there are no messages, the checkpoint is only saved after this many facts."""
 _CHECK_SECONDS = 5.0
 """How often to read the stored checkpoint to detect data loss."""
 _POLL_SECONDS = 0.02
@@ -65,7 +65,7 @@ class FeedCheckpoints(Protocol):
 
 
 class _Message(NamedTuple):
-    """A message awaiting its vector, with its fact's size in bytes and the checkpoint after that fact."""
+    """A message waiting to be embedded. `size` is its fact's size in bytes, and `checkpoint` follows that fact."""
 
     tenant: str
     id: str
@@ -131,7 +131,7 @@ class _Backlog:
         """The offset up to which the log was read."""
         self.has_grown = asyncio.Event()
         self._unqueued = 0
-        """The number of messages between these two positions."""
+        """The number of messages that were counted but not queued."""
 
     @property
     def size(self) -> int:
@@ -260,7 +260,7 @@ class MessageFeed:
                 await self._backlog.has_grown.wait()
 
     async def _embed_batch(self) -> None:
-        """Embed the first queued messages that the `Indexer` has passed, or wait briefly for a fuller batch."""
+        """Embed the next queued messages that the `Indexer` has already passed, or wait briefly for a fuller batch."""
         queue = self._backlog.queue
         indexed_offset = self._get_indexed()
         ready = [message for message in islice(queue, BATCH_MESSAGES) if message.checkpoint.offset <= indexed_offset]
@@ -285,7 +285,7 @@ class MessageFeed:
         self._saved_offset = checkpoint.offset
 
     async def _retry(self, attempt: Callable[[], Awaitable[_T]]) -> _T:
-        """Retry while `attempt` raises Unavailable, without logging the same error twice in a row."""
+        """Retry `attempt` until it stops raising Unavailable. Repeated errors are only logged once."""
         last_error = ""
         while True:
             try:

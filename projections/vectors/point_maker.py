@@ -30,7 +30,6 @@ class PointMaker:
         self._threads = threads
         self._allowance = allowance
         self.failed = 0
-        """The number of texts that could not be embedded."""
 
     async def embed(
         self, texts: Sequence[ScopedText], removed_ids: set[str], between: Between | None = None
@@ -98,7 +97,6 @@ class PointMaker:
         return points
 
     async def _run_step(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
-        """Run one embedding step, in a worker thread if there is one."""
         if self._threads is None:
             return advance(steps)
         return await asyncio.get_running_loop().run_in_executor(self._threads, advance, steps)

@@ -44,16 +44,12 @@ class Index(NamedTuple):
 
 
 class _LoggedText(NamedTuple):
-    """A version of a memory's text in the log. `key` is the memory's row key."""
-
     key: str
     tenant: str
     version: int
 
 
 class _Sample(NamedTuple):
-    """A memory to search for."""
-
     partition: int
     id: str
     scope: Scope
@@ -62,7 +58,7 @@ class _Sample(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class IndexComparison:
-    """How many of the `asked` memories each index returns in its top ten.
+    """The result of searching both indexes for `asked` sample memories, counting hits in the top ten.
 
     `found_before` is None if there is no old index. `alike` is the fraction of hits in common.
     """
@@ -74,7 +70,7 @@ class IndexComparison:
 
     @property
     def good(self) -> bool:
-        """Whether the new index finds as many as the old one, or all if there is no old one."""
+        """Whether the new index is at least as good as the old one. Without an old index, it must find every sample."""
         return self.found >= (self.asked if self.found_before is None else self.found_before)
 
     def text(self) -> str:
@@ -91,14 +87,12 @@ class Reindexer:
     """Fills and compares indexes for all partitions of a log."""
 
     def __init__(self, log: Log, store: Store, partitions: int, on_progress: OnProgress, seed: int) -> None:
-        """`on_progress` receives progress reports; `seed` selects the samples."""
         self._log = log
         self._store = store
         self._partitions = range(partitions)
         self._on_progress = on_progress
         self._random = random.Random(seed)  # noqa: S311 -- only for sampling
         self._filled = [0] * partitions
-        """The offset that `fill` has reached in each partition."""
 
     async def fill(self, index: Index) -> None:
         """Index every partition up to its views' current offset."""
@@ -141,7 +135,7 @@ class Reindexer:
         return checkpoint.offset if checkpoint else 0
 
     async def _is_found(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
-        """Return whether a memory, or another with the same text, is found by its own text."""
+        """Return whether the hits include the sample, or another memory with the same text."""
         similar_ids = [hit.id for hit in hits if hit.similarity > LEAST_COSINE_ACROSS_PRECISIONS]
         if sample.id in similar_ids:
             return True
@@ -182,6 +176,6 @@ class Reindexer:
 async def _search_sample(index: Index, sample: _Sample) -> Sequence[VectorHit]:
     try:
         (vector,) = index.embedder.embed([embedded_part(sample.text)])
-    except TextRefused:  # The index has no vector of it either.
+    except TextRefused:  # This text could not be indexed either.
         return []
     return await index.vectors.search(sample.scope, vector, _TOP)

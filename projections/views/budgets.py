@@ -1,4 +1,4 @@
-"""The view of tokens spent on learning: one row for each tenant, with the total of its latest day."""
+"""Track the tokens spent on learning. Each tenant has one row, with the total for the latest day."""
 
 from __future__ import annotations
 

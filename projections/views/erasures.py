@@ -1,4 +1,4 @@
-"""The view of soft-deleted data that is not erased yet: one row per entity, ordered by when it was hidden.
+"""Track soft-deleted data until it is erased. Each entity has one row, ordered by deletion time.
 
 1. The retention worker uses this view to find data that is due for erasure. Operators use it to monitor the backlog.
 2. `OwnerErased` hides rows at once, but they are removed later, in batches. So every read of memories and messages
@@ -60,7 +60,7 @@ def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequ
 
 
 async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) -> ErasedBelow:
-    """Return which of a tenant's memories and messages are hidden by erasures under way.
+    """Look up the unfinished erasures that hide some of a tenant's memories and messages.
 
     Call this before reading the rows. If an erasure finishes in between, its rows will already be gone.
     """
@@ -75,7 +75,7 @@ async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) ->
 async def read_guarded(
     store: Store, partition: int, tenant: str, read: Callable[[], Awaitable[_T]]
 ) -> tuple[ErasedBelow, _T]:
-    """Return a partition's `erased_owners` and the result of `read`, in a single round trip."""
+    """Call `read` and look up the partition's unfinished erasures in a single round trip."""
     return await store.read_in_order(lambda: erased_owners(store, [partition], tenant), read)
 
 

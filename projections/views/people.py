@@ -1,4 +1,4 @@
-"""The view of legal holds and erasures of people: one row for each hold in a slot, and for each erasure under way."""
+"""The view of legal holds and unfinished erasures of people. A hold has one row in each slot that it covers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The view of memory spaces: a row each, listed by tenant and user in order of creation."""
+"""The view of memory spaces. Each space has one row, indexed by tenant and user."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _FILLERS = (
     "pas ne ce qui l j c n qu oui non utilisateur",
     "我的 你的 您的 我们 用户 的是 这个 一个 好的",
 )
-"""Unaccented words too common to indicate repetition, in English, German, Spanish, French and Chinese."""
+"""Words that are too common to indicate repetition, in English, German, Spanish, French and Chinese, unaccented."""
 _FILLER_WORDS = frozenset(" ".join(_FILLERS).split())
 
 
@@ -56,7 +56,7 @@ def find_content_words(text: str) -> set[str]:
 
 
 def find_figures(text: str) -> set[str]:
-    """Return a text's normalised numbers, including those inside words. Unlike in content words, 2.5 and 25 differ."""
+    """Extract and normalise the numbers in a text, including those inside words. Decimal points are significant."""
     plain = normalize_text(text)
     figures = {re.sub(r"\D", "", number) for number in _SPACED_DIGITS.findall(plain)}
     for spelling in _FIGURE.findall(plain):
@@ -81,7 +81,7 @@ def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
 
 
 def spell_words(words: AbstractSet[str], text: str) -> list[str]:
-    """Return these content words with the text's original spelling and order, joining overlapping pairs."""
+    """Map content words back to their original spelling and order in a text. Overlapping pairs are joined."""
     spellings: list[str] = []
     missing = set(words)
     for unspaced, word in dict.fromkeys(_SPELLING.findall(text)):

@@ -9,12 +9,12 @@ from typing import Any, TypeVar
 _INLINE_CHARACTERS = 10_000
 """Shorter texts are compared in milliseconds, so switching threads is not worth it."""
 _INLINE_ROW_CHARACTERS = 200_000
-"""The same limit for messages that are only scanned, for example to count tokens."""
+"""The limit is higher for messages that are only scanned, for example to count tokens."""
 _T = TypeVar("_T")
 
 
 async def process_text(characters: int, work: Callable[[], _T]) -> _T:
-    """Run `work`, in a thread if `characters` is large."""
+    """Run `work`, using a thread if the text is long."""
     if characters > _INLINE_CHARACTERS:
         return await asyncio.to_thread(work)
     return work()

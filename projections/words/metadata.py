@@ -20,12 +20,12 @@ from mnemolog.domain.values.conditions import AnyOf, Condition, value_at
 Mask = NDArray[np.bool_]
 
 _MAX_CACHE_ENTRIES = 8
-"""The cache size for columns and for condition results. Callers control both, so they must be bounded."""
+"""Limits the cached columns and condition results, because callers can request any number of them."""
 _ABRIDGED_CHARACTERS = 500
 
 
 class _Column:
-    """A key's distinct values, and the index of each entry's value.
+    """A dictionary-encoded column with the values of one metadata key.
 
     For example, entries with the values "a", "b", "a" have `values` ["a", "b"] and `places` [0, 1, 0].
     """
@@ -57,7 +57,6 @@ class Metadata:
     """The metadata of a list of entries, stored as JSON strings."""
 
     def __init__(self, texts: Sequence[str | None]) -> None:
-        """Store the strings without parsing them."""
         self._texts = list(texts)
         self._columns: OrderedDict[str, _Column] = OrderedDict()
         self._masks: OrderedDict[str, Mask] = OrderedDict()
@@ -77,7 +76,7 @@ class Metadata:
         for column in self._columns.values():
             column.change(texts, added_texts)
 
-        # Appending leaves a cached mask valid but short. Replacing invalidates it.
+        # After an append, cached masks are still valid, just too short. A replacement invalidates them.
         if texts:
             self._masks.clear()
 
@@ -102,7 +101,7 @@ class Metadata:
                 mask &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
                 column = self._get_column(test.key)
-                # Test each distinct value once, then spread the results to the entries.
+                # Test each distinct value once, and then map the results back to the entries.
                 mask &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
         return mask
 
@@ -118,7 +117,7 @@ class Metadata:
 
 
 def abridge_metadata(text: str | None) -> tuple[str | None, list[str]]:
-    """Drop the longest values from large metadata, and return the result with the dropped keys.
+    """Shrink large metadata by dropping its longest values. Return the result and the dropped keys.
 
     Frameworks store entire tool calls in metadata, and conditions do not query them.
     """

@@ -33,7 +33,7 @@ _UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
 _RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
 _ASCII_WORD = re.compile("[0-9A-Za-z]+")
 _ASCII_RUN = re.compile(f"()({_ASCII_WORD.pattern})")
-"""The empty first group makes `findall` return the pairs of `find_runs`."""
+"""The empty first group makes `findall` return pairs in the same format as `find_runs`."""
 _OPTIONAL = re.compile(
     "[\u0300-\u036f"  # accents
     "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
@@ -73,7 +73,10 @@ def is_unspaced(word: str) -> bool:
 
 
 def find_runs(folded_text: str) -> list[tuple[str, str]]:
-    """Return `(run, "")` for each run of an unspaced script, and `("", word)` for each other word."""
+    """Split a text into words.
+
+    Runs of unspaced scripts are returned as `(run, "")`, and other words as `("", word)`.
+    """
     if folded_text.isascii():
         return _ASCII_RUN.findall(folded_text)
     runs = []
