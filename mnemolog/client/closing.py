@@ -23,7 +23,10 @@ _tasks: set[asyncio.Task[None]] = set()
 
 
 def close(transport: Transport, outbox: LazyOutbox) -> None:
-    """Close a client. After Ctrl-C the transport stays open, so that the outbox can finish sending, even at exit."""
+    """Close a client.
+
+    If Ctrl-C interrupts this, the transport stays open so that queued events can still be sent.
+    """
     _release(transport, outbox)
     outbox.report_lost()
 

@@ -22,7 +22,7 @@ Known = ExportedMemory
 
 @dataclass(slots=True)
 class ChatExport:
-    """Messages by conversation, memories, and a count of skipped items. `chats` describes the conversations."""
+    """The full contents of an export. `talks` maps conversation names to messages, and `chats` to their details."""
 
     talks: dict[str, list[ExportedMessage]] = field(default_factory=dict)
     memories: list[ExportedMemory] = field(default_factory=list)

@@ -17,7 +17,7 @@ PAUSE_SECONDS = 0.2
 
 
 class IndexWait:
-    """The state of a polling loop: send `request` and `record` its result until `is_done`, with a delay in between."""
+    """Tracks the wait for indexing. Callers send `request` and `record` the result until `is_done` is true."""
 
     def __init__(self, user: Name | None, agent: Name, patience: float, on_progress: OnIndexed | None) -> None:
         self.request: ClientRequest[Json] = make_request("recall.advance_index", dict, user=user, agent=agent)

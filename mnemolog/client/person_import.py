@@ -33,11 +33,11 @@ class Imported:
 def list_requests(
     export: Mapping[str, Any], total: Imported, user: Name | None, agent: Name | None, *, dry_run: bool
 ) -> Iterator[ClientRequest[None]]:
-    """Yield the requests, to be sent one at a time. Their results accumulate in `total`.
+    """Yield the requests that import an export. Send them one at a time, and their results are added to `total`.
 
     Raises Invalid before the first request if the export is damaged.
     """
-    # Most programs never import, and need not load the rules of the log.
+    # Import lazily, because most programs never need these modules.
     from mnemolog.domain.copies.export_parts import read_export, split_export
 
     try:

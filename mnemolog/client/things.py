@@ -1,3 +1,3 @@
-"""The released name of `mnemolog.client.models`."""
+"""An alias of `mnemolog.client.models`, kept for backward compatibility."""
 
-from mnemolog.client.models import *  # noqa: F403 -- everything keeps its old address
+from mnemolog.client.models import *  # noqa: F403 -- re-exported for compatibility

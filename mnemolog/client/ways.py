@@ -1,4 +1,4 @@
-"""The released transports, for programs that import them. `Memory` uses `mnemolog.client.transport`."""
+"""Legacy transports, kept for backward compatibility. `Memory` uses `mnemolog.client.transport`."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ class Way:
 
 
 class ToFolder(Way):
-    """A `Way` to a folder."""
+    """A transport for a data folder."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, None)
 
 
 class ToServer(Way):
-    """A `Way` to a server."""
+    """A transport for a server."""
 
     def __init__(self, url: str, token: Token | None) -> None:
         super().__init__(url, token or "")

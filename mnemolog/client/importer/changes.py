@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from mnemolog.client.importer.units.unit import PART_NAME
 
 _MARKUP = re.compile(r"</?[A-Za-z][^<>]{0,500}+>|(?<=\])\([^()\s]{0,500}+\)|^[ \t]*+\d{1,3}[.)] ", re.MULTILINE)
-"""Matches a tag such as `<TabItem value="de">`, a link target, or a list item's number."""
 _BORDER = re.compile(r"(?<=[.!?])\s|(?<=。)|[:;]\s| [/>] |[\n|]|<!--|-->|%%|:::\w*+|[{}\[\]]")
 """The end of a sentence, line, label or cell, or a delimiter of a comment, an admonition or a link."""
 _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
@@ -17,7 +16,7 @@ _TOKEN = re.compile(r"[^\W_]++|[.。$€£¥%]")
 
 
 class NewWording:
-    """The texts that an import has added."""
+    """The text added by an import, used to find out what was removed from a page."""
 
     def __init__(self, texts: Iterable[tuple[str, str]]) -> None:
         """`texts` contains (page origin, text) pairs."""
@@ -27,7 +26,7 @@ class NewWording:
         self._tokens: dict[str, str] = {}
 
     def find_lost(self, origin: str, old_text: str) -> str:
-        """Return the sentences and labels of an old text that are missing from its page's new texts, one per line."""
+        """Return the parts of an old text that no longer appear on its page, one per line."""
         if origin not in self._tokens:
             self._tokens[origin] = "\n".join(_join_tokens(_MARKUP.sub(" ", text)) for text in self._texts[origin])
         new_tokens = self._tokens[origin]

@@ -19,10 +19,10 @@ from mnemolog.client.models import Entry
 
 
 class _Section(NamedTuple):
-    """The memories stored under one set of headings. All texts have their layout removed.
+    """The memories stored under the same headings, with their formatting stripped.
 
-    `imported_bodies` contains the memories as they were imported, and `shared_lines` contains the current memories'
-    lines. `edits` lists the retired and corrected memories, oldest first, each with its originally imported lines.
+    `imported_bodies` holds the original texts, and `shared_lines` the lines that are still current. `edits` pairs each
+    retired or corrected memory with its original lines, oldest first.
     """
 
     imported_bodies: set[str]
@@ -43,7 +43,6 @@ def omit_edited_paragraphs(pages: PageUnits, stored: StoredUnits, report: Import
 
 
 def _index_sections(stored: StoredUnits) -> defaultdict[str, _Section]:
-    """Group the stored memories by their leading headings, such as "Travel / Hotels: "."""
     sections: defaultdict[str, _Section] = defaultdict(lambda: _Section(set(), set(), []))
     for entry in sorted([*stored.imported, *stored.retired_by_hand], key=attrgetter("created")):
         if entry.metadata.get(FORM) != BY_SECTION:
@@ -65,7 +64,7 @@ def _shorten_unit(unit: Unit, section: _Section, report: ImportReport) -> Unit |
     """Remove a unit's edited paragraphs. Return None if no paragraphs remain."""
     for entry, imported_lines in section.edits:
         if remove_layout(unit.body) in section.imported_bodies:
-            break  # This unit is not new. If it was edited, the writer skips all of it.
+            break  # This unit was imported before, so the writer handles any edits to it.
 
         kept = []
         for paragraph in unit.paragraphs:

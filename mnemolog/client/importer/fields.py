@@ -48,7 +48,7 @@ _REASONING = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|::
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Information about the file being read: its name without the suffix, and its date format.
+    """Information about the file being read, such as its name and date format.
 
     `addresses` maps the export's account ids to email addresses.
     """
@@ -102,7 +102,7 @@ def find_name(fields: Fields, *names: str) -> str:
 
 
 def guess_user(fields: Fields, *more_names: str) -> str:
-    """Find a record's user in less common fields or in its metadata, when it has none of `USER_FIELDS`."""
+    """Find a record's user in its metadata or in less common fields. This is the fallback for `USER_FIELDS`."""
     names = (*MORE_USER_FIELDS, *more_names)
     return find_name(fields, *names) or find_name(as_dict(fields.get("metadata")), "user_id", "userId")
 
@@ -139,7 +139,8 @@ def parse_message(
 ) -> ExportedMessage | Skipped:
     """Parse a message, or return the reason for skipping it.
 
-    Readers for known products pass `clean` to strip the text. Their skipped messages are never reported as unknown.
+    Readers for known products pass a `clean` function to strip the text. In that case, skipped messages are never
+    reported as unrecognized.
     """
     fields = as_dict(value)
     role = find_role(fields)
@@ -161,7 +162,7 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
     speaker = find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields)
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
 
-    # A `Skipped` without arguments is expected, as for a tool call. One with a cause may be reported as data loss.
+    # Expected skips, such as tool calls, have no cause. A skip with a cause may be reported as data loss.
     if role is not None:
         return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
     if speaker.lower() in {*_NON_SPEAKER_ROLES, *_HIDDEN_PART_TYPES}:
@@ -170,7 +171,7 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
 
 
 def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield a conversation and its skip counts.
+    """Yield a conversation, along with counts of the messages that were skipped.
 
     A conversation without an id or title is named by a hash of its first message, which is stable across exports.
     """
@@ -194,7 +195,7 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
 
 
 def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield a coding agent's conversation, masked and flagged the same way as by the hooks."""
+    """Yield a coding agent's conversation, masking secrets and flagging messages just as the hooks do."""
     for item in build_chat(about, list(_flag_rule_turns(parsed)), source):
         if isinstance(item, Chat):
             messages = [replace(message, text=mask_secrets(message.text)) for message in item.messages]
@@ -204,7 +205,7 @@ def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped],
 
 
 def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
-    """Add `ABOUT_RULES` to each prompt that pins, lists or drops rules, and to the rest of its turn."""
+    """Flag the turns in which the user pins, lists or drops rules."""
     is_about_rules = False
     for item in parsed:
         if isinstance(item, Skipped):
@@ -218,7 +219,7 @@ def _flag_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[Ex
 
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:
-    """Assign items to a product account, if the export specifies one or lists several."""
+    """Attach account details to the items, if the export has any."""
     has_several = len(source.addresses) > 1
     account = (
         Account(account_id, source.addresses.get(account_id, ""), has_several) if account_id or has_several else None

@@ -73,7 +73,10 @@ class ExportFile:
 
 
 def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
-    """Return the files at or under a path. `archives` keeps them open. Raises Malformed, Unavailable."""
+    """Find the files to import under a path. Raises Malformed or Unavailable.
+
+    Any archives stay open until `archives` is closed.
+    """
     try:
         if path.is_dir():
             return _list_folder(path, archives)
@@ -91,7 +94,6 @@ def describe_file(path: Path, *, named: bool = False) -> ExportFile:
 
 
 def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
-    """Return the export files under a folder, followed by those in its zip archives."""
     paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not is_hidden(path.relative_to(folder))]
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
@@ -133,7 +135,6 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
 
 
 def _list_members(archive: zipfile.ZipFile, path: Path) -> list[ExportFile]:
-    """Return an archive's exports and documents, sorted by name and excluding nested archives."""
     members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
     is_wanted = _select_portal_chats([file.path for file in members])
     if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
@@ -221,7 +222,6 @@ def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool
 
 
 def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
-    """Keep the files that can be exports or documents."""
     paths = {file.path for file in files}
     # ChatGPT's export is recognized by its `chat.html`.
     chatgpt_folders = {path.parent for path in paths if path.name == "chat.html"}
@@ -237,7 +237,6 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
 
 
 def _strip_gz(path: PurePath) -> PurePath:
-    """Convert `chats.json.gz` to `chats.json`, because the suffix selects the reader."""
     return path.with_suffix("") if path.suffix.lower() == ".gz" else path
 
 

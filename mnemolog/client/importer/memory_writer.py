@@ -1,10 +1,10 @@
 """Store the memories of an export.
 
-1. Memories are identified by key. They track the export until someone corrects or retires them here.
+1. Memories are identified by key, and are kept in sync with the export until someone corrects or retires them.
 2. A memory is retired if it was removed from its Markdown file, or has expired in the export.
 3. A shared table row may replace an earlier format, and inherits its pin, correction or retirement.
 
-*Here* means in mnemolog, as opposed to in the export. The `_plan_…` methods return the row to write, or None.
+The `_plan_…` methods return the row to write, or None if there is nothing to write.
 """
 
 from __future__ import annotations
@@ -56,15 +56,15 @@ class MemoryWriter:
         """Memories that `retire_stale` will retire, because they have a new key or have expired."""
 
         # For Markdown files:
-        self._origins: set[tuple[str, str, str]] = set()  # (user, agent, origin) for each file
+        self._origins: set[tuple[str, str, str]] = set()  # (user, agent, origin)
         self._origins_by_memory: defaultdict[_Identity, set[str]] = defaultdict(set)
         self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
         """Unchanged memories that have moved to a different file, by id."""
 
         # For shared tables:
         self._waiting_rows: defaultdict[str, dict[str, list[SharedRow]]] = defaultdict(dict)  # by agent and table
-        self._shared_rows: set[tuple[str, str, str]] = set()  # each row's agent, key and text
-        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # each old row, with its replacements
+        self._shared_rows: set[tuple[str, str, str]] = set()  # (agent, key, text)
+        self._old_rows: dict[str, tuple[Entry, list[ExportedMemory]]] = {}  # old rows and their replacements
         self.failed_rows = FailedRows()
 
     def add_origin(self, user: str, agent: str, origin: str) -> None:
@@ -137,7 +137,7 @@ class MemoryWriter:
         return row
 
     def _plan_new_form(self, item: ExportedMemory, former: ExportedMemory, *, has_expired: bool) -> Row | None:
-        """Plan a memory that may be stored in a `former` format, carrying over its pin, correction or retirement."""
+        """Plan the write for a row that may be stored in an older format, preserving its pin and any manual edits."""
         if item.text == former.text:
             return self._plan_memory(item, has_expired=has_expired)
 
@@ -191,7 +191,6 @@ class MemoryWriter:
         return _make_row(item, None)
 
     def _plan_update(self, item: ExportedMemory, stored: Entry, *, has_expired: bool) -> Row | None:
-        """Return the row that updates a stored memory, or None if it is current, edited here, or expired."""
         if not has_expired and _is_same(stored, item):
             if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not is_changed_here(stored):
                 self._moved[stored.id] = stored, item
@@ -217,7 +216,6 @@ class MemoryWriter:
         return next(iter(self._target.memory.list(user=item.user, agent=item.agent, key=key, limit=1)), None)
 
     def _is_retired(self, item: ExportedMemory, keys: Sequence[str]) -> bool:
-        """Return whether somebody has retired the memory here."""
         owners = [(item.user, agent) for agent in ([item.agent, AGENT] if item.project else [item.agent])]
         for user, agent in owners:
             if (user, agent) not in self._retired:
@@ -231,7 +229,7 @@ class MemoryWriter:
 
         stale = {entry.id: entry for entry in self._superseded}
         for user, agent, origin in self._origins:
-            if origin in unreadable:  # A missing paragraph may just come after the damage.
+            if origin in unreadable:  # The file is damaged, so we can't tell what was removed.
                 continue
             for entry in self._target.list_memories(user=user, agent=agent, where={ORIGIN: origin}):
                 if _Identity(user, agent, entry.key) in self._origins_by_memory:
@@ -269,7 +267,7 @@ def _identify(item: ExportedMemory) -> _Identity:
 
 
 def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
-    """Build a memory's row. Updates check the stored version, so they never overwrite a concurrent correction."""
+    """Build a row. Updates check the stored version, so that they never overwrite a concurrent correction."""
     row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
     if stored is not None and stored.key == item.key:
         row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
@@ -277,7 +275,6 @@ def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
 
 
 def _is_same(stored: Entry, item: ExportedMemory) -> bool:
-    """Return whether a stored memory matches the export."""
     if stored.text != item.text:
         return False
     if item.former_key and ORIGIN in stored.metadata:  # A paragraph may be in several files, so compare only its text.

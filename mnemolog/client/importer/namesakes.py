@@ -13,7 +13,7 @@ from mnemolog.domain.text.page_subjects import name_subject
 
 
 def label_namesakes(units: Mapping[Page, Sequence[Unit]]) -> dict[Page, str]:
-    """Label pages that share a title with the folders in which they differ. Identical copies get no label."""
+    """Return labels that distinguish pages with the same title, based on their folders. Copies get no label."""
     groups: defaultdict[tuple[str, str], list[Page]] = defaultdict(list)
     for page, page_units in units.items():
         if page_units and page.imported_folder:

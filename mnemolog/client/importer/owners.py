@@ -28,7 +28,10 @@ _OwnedItem = Chat | ExportedMemory | ExportedPerson
 
 
 class Owners:
-    """Assigns items to `user`, whom the export may call `from_user`. Without `user`, items keep their own users."""
+    """Decides which user each imported item belongs to.
+
+    Items go to `user`, whom the export may call `from_user`. If `user` is None, they keep their original users.
+    """
 
     def __init__(self, user: str | None, from_user: str | None) -> None:
         self._user = user
@@ -38,7 +41,7 @@ class Owners:
         self._renamed: Account | None = None
         """The export's only account, if it is imported under the caller's name. This is set after the last item."""
         self._hinted_names: dict[str, dict[str, str]] = {}
-        """Example names for each hint field, keyed by their case-folded form. They are used in a notice."""
+        """Example names from each hint field, for use in a notice."""
         self._owner_fields: set[str] = set()
         """The hint fields that contain `from_user`, and are therefore treated as identifying the owner."""
 
@@ -58,7 +61,6 @@ class Owners:
                 yield from self._assign_waiting(spool)
 
     def _assign_or_spool(self, item: _OwnedItem, spool: IO[bytes]) -> _OwnedItem | None:
-        """Return an item with its user set, or None if it is skipped or must wait for the end of the export."""
         owner = Account(item.user) if item.user else item.account or _NOBODY
         if owner != _NOBODY:
             self._named_accounts.add(owner)
@@ -125,7 +127,6 @@ class Owners:
         return notices
 
     def _assign_waiting(self, spool: IO[bytes]) -> Iterator[Item]:
-        """Yield the spooled items, except those whose hints name somebody else."""
         end = spool.tell()
         spool.seek(0)
         # If the selected name appears nowhere in the export, any hint field could be the intended one.
@@ -145,11 +146,9 @@ class Owners:
                 yield replace(item, user=self._user)
 
     def _is_picked(self, name: str) -> bool:
-        """Return whether a hinted name is `from_user`, ignoring case."""
         return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
     def _collect_hints(self, item: _OwnedItem) -> None:
-        """For an item without an owner, record up to two example names per hint field."""
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
         for field, name in sorted(item.owner_hints):
@@ -169,7 +168,6 @@ class Owners:
         )
 
     def _find_only_account(self) -> Account | None:
-        """Return the account whose items were skipped, if it is the only one seen so far."""
         if not self._user or self._from_user or len(self._named_accounts) != 1:
             return None
         (owner,) = self._named_accounts

@@ -2,7 +2,7 @@
 
 1. New pages are split by section. Pages imported by an earlier release stay split by paragraph, even if they move.
 2. With `new_form`, those pages are split by section too, unless they still contain text that was corrected or retired
-   here.
+   manually.
 3. Releases up to 0.6.0 created even smaller memories. If a corrected or retired one would reappear inside a list or
    paragraph, its page is not updated.
 """
@@ -41,9 +41,10 @@ PageUnits = dict[Page, dict[str, Unit]]
 
 @dataclass(slots=True)
 class ChosenForms:
-    """The `units` to store, and each page's form. `untouched_ids` lists the memories of skipped pages.
+    """The result of `choose_forms`: the units to store, and how each page was split.
 
-    `former_units` contains the units that converted pages would have had in their old form.
+    `untouched_ids` lists the memories of skipped pages. `former_units` holds the old units of pages that are being
+    converted.
     """
 
     units: PageUnits
@@ -61,7 +62,7 @@ def parse(page: Page, form: int = BY_SECTION) -> ParsedPage:
 def choose_forms(
     sections: Mapping[Page, Sequence[Unit]], stored: StoredUnits, report: ImportReport, *, new_form: bool
 ) -> ChosenForms:
-    """Choose the units to store, given each page's `sections`, and report pages that keep an earlier form."""
+    """Decide how to split each page, and report the pages that keep an older format."""
     chosen = ChosenForms(_key_units(sections, stored), dict.fromkeys(sections, BY_SECTION))
     earlier = _EarlierPages(chosen.units, stored)
 
@@ -99,7 +100,7 @@ def _explain_edit(entry: Entry) -> str:
 
 
 def _key_units(units: Mapping[Page, Sequence[Unit]], stored: StoredUnits) -> PageUnits:
-    """Return the units with their folder labels. A page keeps its stored label unless this import assigns one."""
+    """Add folder labels to the units and index them by key. A stored label is kept unless there is a new one."""
     stored_labels = {}
     for entry in stored.imported:
         if FOLDER_LABEL in entry.metadata:
@@ -115,12 +116,12 @@ def _key_units(units: Mapping[Page, Sequence[Unit]], stored: StoredUnits) -> Pag
 
 
 class _EarlierPages:
-    """The pages imported by an earlier release, with their stored `entries` and paragraph-based `units`."""
+    """The pages that an earlier release imported paragraph by paragraph."""
 
     def __init__(self, sections: PageUnits, stored: StoredUnits) -> None:
         self._stored = stored
         entries = [*stored.imported, *filter(is_from_page, stored.retired_by_hand)]
-        # One memory in the new form is enough, so that the next import finishes an interrupted conversion.
+        # A page counts as converted once any memory has the new form, so that an interrupted conversion resumes.
         converted = {entry.metadata[ORIGIN] for entry in entries if entry.metadata.get(FORM) == BY_SECTION}
         earlier_entries = [entry for entry in entries if entry.metadata[ORIGIN] not in converted]
 
@@ -175,11 +176,9 @@ class _EarlierPages:
         return None
 
     def _list_edits(self, page: Page) -> list[Entry]:
-        """Return the page's memories that were retired or corrected outside an import."""
         return [entry for entry in self.entries[page] if entry.retired or is_reworded(entry)]
 
     def _find_keys(self, entry: Entry) -> Sequence[str]:
-        """Return a memory's key, and the keys of any reformatted versions of its imported text."""
         found = self._restatements.find(self._stored.recover_text(entry))
         return [str(entry.key), *(found.keys if found else ())]
 

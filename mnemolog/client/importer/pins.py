@@ -16,7 +16,7 @@ _LEAST_SHARE = 0.6
 
 
 class Rule(NamedTuple):
-    """A shared memory's key, file path hash and words. `body_words` excludes the words of its headings."""
+    """A shared memory, split into words for comparison. `body_words` excludes the headings."""
 
     key: str
     origin: str
@@ -61,14 +61,14 @@ def _share_section(rule: Rule, other: Rule) -> bool:
 
 
 def _rate_line(line: str, words: frozenset[str], rule: Rule) -> tuple[bool, int]:
-    """Score a rule as a line's new location: first by containing the exact line, and then by shared words."""
     return line in rule.lines, len(words & rule.words)
 
 
 def find_successor(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence[Rule]) -> Rule | None:
-    """Return the new rule that shares the most words (at least 60%) with a pinned rule, preferring the same page.
+    """Find the reworded version of a pinned rule, preferring rules on the same page.
 
-    Rules that reword a different one of the `old_rules`, such as the next row of a table, are ignored.
+    It must share at least 60% of the words. We skip rules that reword another of the `old_rules`, such as the next row
+    of a table.
     """
 
     def rank(rule: Rule) -> tuple[bool, int, int]:

@@ -122,7 +122,6 @@ def _flatten(path: str) -> str:
 
 
 def _find_on_disk(folder: Path, name: str) -> Iterator[str]:
-    """Yield the folders below `folder` whose flattened path equals `name`."""
     with suppress(OSError):
         for child in folder.iterdir():
             flat_path = _flatten(str(child))

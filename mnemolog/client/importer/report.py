@@ -19,8 +19,8 @@ class ImportReport:
     """The contents of an export, and how much of it is new.
 
     - `skipped` items had no visible text, and `undated` items were given the time of the import.
-    - `kept` memories differ from the export because they were changed here. `retired` memories are no longer in the
-      export.
+    - `kept` memories differ from the export because they were edited after an import. `retired` memories are no longer
+      in the export.
     - `expired` memories and `private` conversations are omitted, as the export requests.
     - `failed` counts the `problems`. Lists stop at `MAX_LISTED` entries, but `notices` covers every shared memory that
       was kept or pinned.

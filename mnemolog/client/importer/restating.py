@@ -31,7 +31,10 @@ _ADDED = re.compile(
 
 
 class Restatement(NamedTuple):
-    """The `keys` of a memory's new forms (none for pure markup). `is_merged` means that they include other text."""
+    """The units that replace a memory after reformatting.
+
+    `keys` is empty if the memory was only markup. `is_merged` is true if the units also contain other text.
+    """
 
     keys: Sequence[str]
     is_merged: bool = False
@@ -46,7 +49,6 @@ class Restatements:
         self._page_words: dict[Page, str] = {}
         self._hidden_words: dict[Page, str] = {}
 
-        # `_old_words` contains the words of memories stored before `FORM` existed, by origin.
         self._stored_keys = set()
         self._old_words: defaultdict[object, set[str]] = defaultdict(set)
         for entry in stored:
@@ -67,7 +69,7 @@ class Restatements:
             self._by_former_text[remove_layout(unit.text_without_labels)].append(key)
 
     def find(self, entry: Entry) -> Restatement | None:
-        """Return a memory's new forms, or None if its content has changed or been removed."""
+        """Find the reformatted versions of a memory. Return None if its content was changed or removed."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if keys := self._by_text.get(remove_layout(entry.text)):
             return Restatement(keys)
@@ -85,7 +87,7 @@ class Restatements:
         return Restatement(keys) if keys else None
 
     def select_hidden(self, entry: Entry, lost_text: str) -> str:
-        """Return the lost words that came from comments. Any others were just markup or a file name."""
+        """Filter `lost_text` down to the words that came from comments. The rest was only markup or a file name."""
         page = self._pages.get(entry.metadata[ORIGIN])
         if page is None:
             return ""
@@ -100,7 +102,7 @@ class Restatements:
         return _WORD.sub(lambda word: "" if word[0] in shown_words else word[0], "\n".join(hidden_lines))
 
     def _find_regrouped(self, entry: Entry, page: Page) -> Restatement | None:
-        """Find the new forms of a memory that contains markup from an earlier reader, if it is still on its page."""
+        """Match a memory to the page's current units, allowing for markup that an older release left in its text."""
         section = entry.metadata.get("section")
         body = remove_headings(entry.text, section)
         lines = [str(section or ""), *body.replace(ONE_ROW, "\n").split("\n")]

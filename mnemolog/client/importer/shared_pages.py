@@ -12,7 +12,7 @@ from mnemolog.domain.sharing import SHARED
 
 
 class SharedPages:
-    """An import's pages, each with the items that reached the writer."""
+    """Collects the pages of an import, along with the items read from each."""
 
     def __init__(self) -> None:
         self._items: dict[Page, list[ExportedMemory]] = {}

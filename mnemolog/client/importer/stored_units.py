@@ -25,9 +25,10 @@ _HISTORY_FIELDS = {f"metadata.{name}": name for name in ("source", "section", OR
 
 
 class StoredUnits:
-    """An agent's `current` and `retired` shared memories before an import.
+    """A snapshot of an agent's shared memories before an import.
 
-    `imported` lists the current memories that came from pages. `retired_by_hand` lists those not retired by an import.
+    `imported` lists the current memories that came from pages. `retired_by_hand` lists the memories that were retired
+    by something other than an import.
     """
 
     def __init__(self, target: Target, agent: str) -> None:

@@ -22,17 +22,19 @@ from mnemolog.domain.sharing import SHARED
 from mnemolog.domain.text.page_subjects import SUBJECT
 
 _FormName = Literal["personal", "with_question", "with_subject"]
-"""The fields of `RowForms`, from the oldest form to the newest."""
 
 
 class SharedRow(NamedTuple):
-    """A row as the writer received it, and its forms as originally read."""
+    """A row of a shared table, and the formats in which it could be stored."""
 
     item: ExportedMemory
     forms: RowForms
 
     def get_form(self, name: _FormName) -> RowForm:
-        """Return the named form, or just the item if the caller has changed or removed the cells that it needs."""
+        """Return the row in the given format.
+
+        If the caller has modified the row's text or cells, it is returned as it is.
+        """
         item, original = self.item, self.forms.personal.memory
         has_all_cells = all(item.metadata.get(column) == value for column, value in original.metadata.items())
         if item.text != original.text or not has_all_cells:
@@ -45,9 +47,10 @@ class SharedRow(NamedTuple):
 
 
 class ChosenRow(NamedTuple):
-    """A row's `memory`, and the `former` form that is currently stored (or the same memory).
+    """A row in its chosen format. `former` is the version that is already stored, if that differs.
 
-    `is_tracked` means that a new answer in its table replaces it. Rows in the 0.6.0 format are not tracked.
+    If `is_tracked` is true, the row is retired when its table has a new answer. Rows in the 0.6.0 format are not
+    tracked.
     """
 
     memory: ExportedMemory
@@ -62,7 +65,6 @@ class TableForms:
         self._report = target.report
         self._new_form = new_form
         self._subjects_by_key: dict[str, str] = {}
-        """The subject of the first row with each key in this import."""
 
         retired = target.list_memories(user=SHARED, agent=agent, retired=True)
         entries = [entry for entry in retired if RETIRED_BY_IMPORT not in entry.metadata]
@@ -92,7 +94,6 @@ class TableForms:
         return next((form for form in newest_first if form in stored_forms), "with_subject")
 
     def _find_row_form(self, row: SharedRow) -> _FormName | None:
-        """Return the form that a row is stored in, or None if it is not stored."""
         entry = self._entries.get(row.get_form("with_subject").memory.key)
         if entry and SUBJECT in entry.metadata:
             return "with_subject"
@@ -110,7 +111,8 @@ class TableForms:
             return None
 
         table = entry.metadata.get(TABLE)
-        if table == memory.table or (table is None and is_changed_here(entry)):  # A tag may have replaced the metadata.
+        # Tagging may have replaced the metadata.
+        if table == memory.table or (table is None and is_changed_here(entry)):
             return entry
 
         # A matching key could be a coincidence, so the stored row's other columns must also match.
@@ -121,7 +123,6 @@ class TableForms:
         return entry if shares_cell or not stored_columns else None
 
     def _find_former(self, row: SharedRow, memory: ExportedMemory) -> ExportedMemory:
-        """Return the earlier form in which a row is stored, or else `memory`."""
         # Prefer a form that is stored unchanged to one whose text was corrected.
         edited = memory
         for former in (row.get_form("with_question").memory, row.item):

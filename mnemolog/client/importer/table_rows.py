@@ -35,7 +35,7 @@ SUBJECT_CHARACTERS = 300
 
 
 class Cell(NamedTuple):
-    """A cell's `value`, with its column's original `heading` ("First Name") and normalized `name` (`first_name`)."""
+    """A table cell. `heading` is the column's original name, such as "First Name", and `name` is `first_name`."""
 
     name: str
     heading: str
@@ -43,7 +43,7 @@ class Cell(NamedTuple):
 
 
 class RowFields(NamedTuple):
-    """A row's `fields`, whose `memory` combines the `subject` and text, and the `cells` that it was built from."""
+    """A row converted to memory fields, and the cells that were used."""
 
     fields: dict[str, Any]
     cells: Sequence[Cell]
@@ -51,9 +51,10 @@ class RowFields(NamedTuple):
 
 
 class TableRow(dict[str, Any]):
-    """A row's fields as a user's memory, along with all of its forms (see `RowForms`).
+    """A table row, converted to each of the formats in `RowForms`.
 
-    `long_cells` precede the text, but are too long for a subject.
+    The dict holds the fields of a personal memory. `long_cells` lists cells that are too long to include in the
+    subject.
     """
 
     personal: RowFields
@@ -63,7 +64,7 @@ class TableRow(dict[str, Any]):
 
 
 def parse_memory_row(cells: Sequence[Cell], *, has_author: bool) -> dict[str, Any]:
-    """Return a row as a `TableRow`, unless it has no text."""
+    """Convert cells to a `TableRow`, or to a plain dict if the row has no text."""
     filled = [cell for cell in cells if cell.value]
     text = _find_cell(filled, _SHARED_TEXT_COLUMNS)
     if text is None:
@@ -91,9 +92,9 @@ def find_subjects(row: object) -> frozenset[str]:
 
 
 def _make_personal_fields(cells: Sequence[Cell], *, has_author: bool) -> RowFields | None:
-    """Return a row with only its text, or None if the text is an answer that needs its question.
+    """Build a personal memory from the text column. Return None if the text makes no sense without its question.
 
-    A row with an author may be a message between people, so its text is not renamed to `memory`.
+    Rows with an author may be chat messages, so we don't turn their text into a `memory` field.
     """
     if has_author:
         return RowFields(parse_row(cells), [cell for cell in cells if cell.name in {"memory", "content"}])

@@ -19,14 +19,12 @@ from mnemolog.domain.values.errors import Malformed
 
 _SAMPLE_LINES = 500  # how many lines to read to decide whether `author` contains roles
 _LEAST_ROLE_SHARE = 1 / 3
-"""In a chat, at least the assistant is named by its role, whereas few articles have an author called Claude."""
+"""Chats use a role name for at least the assistant's messages. Articles rarely have authors with such names."""
 _TITLE_LINES = 20  # The header must be within this many lines.
 _MAX_CELL_CHARACTERS = 16 << 20
 
 
 class _Header(NamedTuple):
-    """The header's `line` number, and its columns' original `headings` and normalized `names`."""
-
     line: int
     separator: str
     headings: list[str]
@@ -34,7 +32,7 @@ class _Header(NamedTuple):
 
 
 class _Lines:
-    """Feeds `csv.reader`, and keeps the lines of the current `row`. `number` is the last line number read."""
+    """A line iterator for `csv.reader` that remembers the lines of the current row, so that it can rewind."""
 
     def __init__(self, lines: Iterable[str], number: int) -> None:
         self._lines = iter(lines)
@@ -82,7 +80,6 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
 
 
 def _has_roles(records: Iterable[Record | Problem]) -> bool:
-    """Return whether the authors of a table are roles, such as `user` and `assistant`."""
     rows = [parse_row(record.value) for record in records if isinstance(record, Record)]
     roles = [find_role(row) for row in rows if row]
     if "user" in roles and "assistant" in roles:
@@ -91,7 +88,6 @@ def _has_roles(records: Iterable[Record | Problem]) -> bool:
 
 
 def _read_cells(lines: Iterable[str], header: _Header) -> Iterator[Record | Problem]:
-    """Yield each row below the header as a list with one cell per column."""
     feed = _Lines(lines, header.line)
     rows = csv.reader(feed, delimiter=header.separator, skipinitialspace=True, strict=True)
     while True:
@@ -119,7 +115,6 @@ def _read_cells(lines: Iterable[str], header: _Header) -> Iterator[Record | Prob
 
 
 def _find_flaw(values: list[str], line: int, header: _Header) -> str:
-    """Return why a row's values cannot be imported, or "" if they can."""
     try:
         check_line(header.separator.join(values), line)
     except Malformed as error:
@@ -161,7 +156,6 @@ def _split_line(line: str, header: _Header) -> list[str]:
 
 
 def _guess_subjects(lines: list[str], header: _Header) -> frozenset[str]:
-    """Return the possible subjects of lines with unbalanced quotes."""
     subjects: set[str] = set()
     for line in lines:
         pieces = line.split(header.separator)

@@ -82,7 +82,6 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 
 
 def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
-    """Return the text to pass to dateutil, and whether the day comes before the month."""
     leading, trailing = _YEAR_FIRST.search(text), _DAY_AND_MONTH.search(text)
     if leading and not (trailing and trailing.start() < leading.start()):
         day = date(*map(int, leading.group("year", "month", "day")))  # dateutil would swap a month above 12.

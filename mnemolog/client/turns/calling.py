@@ -1,7 +1,6 @@
-"""Run a reply's tool calls, and store each outcome: a result, or a note that the call is waiting or skipped.
+"""Run a reply's tool calls, and store each result or record that the call is waiting or was skipped.
 
-A *listed* tool was passed in a list rather than a dict. Only these run in a thread and survive a cancellation. A
-*look-up* is a call to mnemolog's own search tool.
+Tools that were passed in a list rather than a dict ("listed" tools) run in a thread and survive cancellation.
 """
 
 from __future__ import annotations
@@ -39,7 +38,6 @@ def skip_calls(run: Run, *, is_stopped: bool = False) -> None:
 
 
 def _run_call(run: Run, call: ToolCall) -> Any:
-    """Run a call, and return the message that records its outcome."""
     if run.toolbox.is_look_up(call):
         return run.store_result(call, run.turn.look_up(call))
     if run.toolbox.lacks_waiting_tool(call):
@@ -55,7 +53,7 @@ def _run_call(run: Run, call: ToolCall) -> Any:
 
 
 async def run_calls_async(run: Run, tasks: ToolTasks) -> None:
-    """Like `run_calls`. A listed tool that has started survives a cancellation."""
+    """The async version of `run_calls`. Once a listed tool has started, cancellation does not interrupt it."""
     for call in run.turn.calls:
         if await resolve(run.should_stop()):
             return
@@ -113,9 +111,9 @@ async def _call_in_thread(tool: Callable[[], Any]) -> Any:
     def call() -> Any:
         try:
             result = tool()
-        except StopIteration as error:  # A future cannot carry it, and would never complete.
+        except StopIteration as error:  # Futures can't hold StopIteration, so this one would hang.
             raise RuntimeError from error
-        # A cursor may block, or belong to this thread.
+        # Read iterators here, because a database cursor may block or be tied to this thread.
         return _read_ahead(result) if isinstance(result, Iterator) else result
 
     executor = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-tool")

@@ -1,4 +1,4 @@
-"""Find NaN and infinity in a tool's pydantic models, whose own configuration overrides that of the tool's validator."""
+"""Find NaN and infinity in tool arguments. Pydantic models have their own settings, so our validator misses them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Location = tuple[object, ...]
 
 def find_non_finite(arguments: str, converted: Mapping[str, Any]) -> list[Location]:
     """Return the locations where a call's JSON put NaN or infinity in a field without `allow_inf_nan`."""
-    if not _spells_non_finite(json.loads(arguments)):  # Then any such number is the program's own.
+    if not _spells_non_finite(json.loads(arguments)):  # Any such value must then come from the program.
         return []
     return list(_search(converted, (), is_in_model=False))
 
@@ -42,7 +42,6 @@ def _search(value: Any, location: Location, *, is_in_model: bool) -> Iterator[Lo
 
 
 def _list_members(value: Any) -> Iterable[tuple[object, Any]]:
-    """Return the items or fields to check, skipping those with default values."""
     if isinstance(value, BaseModel):
         names = () if value.model_config.get("allow_inf_nan") else value.model_fields_set
         return [(name, member) for name, member in value if name in names]

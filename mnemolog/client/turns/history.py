@@ -13,7 +13,6 @@ from mnemolog.client.requests import ClientRequest, make_request, set_key
 from mnemolog.domain.chat.transcript import Link, order_by_turn
 
 MAX_SYNC_MESSAGES = 1_000
-"""How many messages `sync` compares at a time."""
 _SYNC_FIELDS = ("ref", "was_stored", "is_new")
 
 
@@ -48,16 +47,16 @@ def append(
     idempotency_key: str | None = None,
     **address: Any,
 ) -> ClientRequest[models.Page[Message]]:
-    """Add the messages of a run together. With `texts`, its replies are checked like the answer of a turn.
+    """Store all messages of an agent run at once. If `texts` is given, replies are checked as in a turn.
 
-    The replies name `question`, and so accept it if it is pending. The request raises NotFound if it is erased.
+    The replies are linked to `question`, which makes it visible if it was pending. Raises NotFound if it was erased.
     """
     arguments = {"messages": recall.prepare_messages(messages, None), "texts": texts, "question": question, **address}
     return set_key(make_request("conversations.append", models.page(models.message), **arguments), idempotency_key)
 
 
 def order_messages(messages: Sequence[Message]) -> list[Message]:
-    """Return the messages of several pages with each reply under its question, oldest first."""
+    """Sort messages from oldest to newest, placing each reply after its question."""
     in_storing_order = sorted(messages, key=lambda message: message.number)
     return order_by_turn(in_storing_order, lambda item: Link(item.id, item.number, item.role, item.question))
 

@@ -46,7 +46,7 @@ _HEADING_CHARACTERS = 80
 
 
 class Block(NamedTuple):
-    """A heading, paragraph, list, table or code, with its containers and their labels, outermost first."""
+    """A Markdown block, such as a paragraph or table, and the containers around it (outermost first)."""
 
     labels: tuple[str, ...]
     node: Node
@@ -155,9 +155,8 @@ def _find_code_lines(text: str, *, is_mdx: bool) -> set[int]:
 
 
 def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[Container, ...]) -> Iterator[Block]:
-    """Yield the blocks inside containers. An empty container's label becomes a paragraph."""
     labels, containers = outer_labels, outer
-    unused_label = ""  # the label of a newly opened container, until its first block
+    unused_label = ""
     for node in nodes:
         if node.type != "labels":
             unused_label = ""
@@ -176,7 +175,6 @@ def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[
 
 
 def _open_definitions(definitions: Block) -> Iterator[Block]:
-    """Yield the blocks of a definition list, each with its term as a label."""
     term = ""
     for node in definitions.node.children:
         if node.type == "dt":
@@ -186,7 +184,6 @@ def _open_definitions(definitions: Block) -> Iterator[Block]:
 
 
 def _open_admonition(block: Block) -> list[Block]:
-    """Return the blocks of an admonition or a callout, or else the block itself."""
     node = block.node
     children = node.children
     is_quote = node.type == "blockquote" and children and children[0].type == "paragraph"
@@ -203,7 +200,6 @@ def _open_admonition(block: Block) -> list[Block]:
 
 
 def _label_blocks(children: list[Node], container: Container, parent: Block) -> list[Block]:
-    """Return the blocks in a container. The label becomes a paragraph if it is too long or the container is empty."""
     label = container.label
     if len(label) > LABEL_CHARACTERS or not any(map(render, children)):
         return list(_flatten([make_paragraph(label), *children], parent.labels, parent.containers))

@@ -45,7 +45,7 @@ _LITERAL_PERCENTS = (re.compile(r"(?<=\d)%%(?!\w)"), re.compile(r"(?<!\S)%%\w"))
 
 
 class VisibleText:
-    """A page's `text` without its `comments`. `is_cut` is true if an unclosed comment hides the rest of the page."""
+    """Strips the comments from a page. `is_cut` is true if an unclosed comment hides the rest of it."""
 
     def __init__(self, page: str, code_lines: Collection[int] = ()) -> None:
         self.comments: list[str] = []
@@ -77,7 +77,6 @@ class VisibleText:
 
 
 def _find_closing(opening: re.Match[str], kind: str) -> re.Match[str] | None:
-    """Return the delimiter that ends a comment or an element. Only elements nest."""
     candidates = _CLOSINGS[kind].finditer(opening.string, opening.end())
     if kind != "element":
         return next(candidates, None)

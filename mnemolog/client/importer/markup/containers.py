@@ -67,8 +67,8 @@ _STEP_NUMBER = re.compile(r"""\b(?:stepNumber|number|step)=["'{]?(\d{1,3})\b""")
 class Container:
     """A tab, admonition, step or similar element. `margin` is its tag's indentation, or None for inline tags.
 
-    A tab group may define its tabs' labels, either by value or in order. A group with `has_steps` counts them in
-    `last_step`. `may_be_code` is set for Hugo's `{{< name >}}`, which does not say whether it contains Markdown.
+    A tab group may define the labels of its tabs. A group of steps uses `last_step` to number them. `may_be_code` is
+    set for Hugo's `{{< name >}}`, which may contain either code or Markdown.
     """
 
     name: str
@@ -83,7 +83,7 @@ class Container:
 
 
 class LabelledPage(NamedTuple):
-    """A page's `text` with label lines, and the containers that are open after each of these lines."""
+    """A page whose container tags have been replaced by label lines, and the open containers at each line."""
 
     text: str
     stacks: list[tuple[Container, ...]]
@@ -119,7 +119,7 @@ class _Rewriter:
         self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}
-        """The margin directly after each block-level tag, so that a second tag there also starts a block."""
+        """Remembers where block-level tags end, so that a tag that directly follows one also starts a block."""
         self._failures = 0
 
     def edit(self, match: re.Match[str]) -> Edit | None:
@@ -225,7 +225,6 @@ class _Rewriter:
         return None
 
     def _read_empty_tag(self, name: str, source: str) -> str:
-        """Return the visible text of a tag that has no content, such as `<Card title="Leave" />`."""
         container = Container(name, tags.find_text(dict(tags.list_attributes(source))))
         self._number_step(container, name, source)
         return container.label
@@ -280,7 +279,7 @@ class _Rewriter:
         container.label = number_title(group.last_step, container.label)
 
     def _open(self, container: Container, end: int, description: str = "") -> Edit:
-        """Open a container. Its `description`, and its label if that is too long, become the start of its content."""
+        """Open a container. Its description is moved into the content, as is an overly long label."""
         self._stack = [*self._stack[-_MAX_DEPTH:], container]
         text = f"{description} " if description else ""
         if container.margin is None:
@@ -308,7 +307,6 @@ class _Rewriter:
         return f"\n{margin}\n{margin}{line}", end
 
     def _write_labels(self, margin: str, end: int) -> Edit:
-        """Return a label line for the containers that are open now, and record them in `stacks`."""
         containers = tuple(container for container in self._stack if container.margin is not None)
         labels = LABEL_SIGN.join(container.label for container in containers if container.label)
         line = f"{LABEL_SIGN}{len(self.stacks)}{NUMBER_SIGN}{labels}"
@@ -337,7 +335,6 @@ class _Rewriter:
 
 
 def _find_directive_label(kind: str, title: str) -> str:
-    """Return the label of `:::kind title`, whose title may be `Text`, `[Text]{#id}` or `{title="Text"}`."""
     default = tags.find_label(kind, dict(tags.list_attributes(title)))
     if title.endswith("}"):
         title = title.rpartition("{")[0].strip()

@@ -13,7 +13,7 @@ r"""The start of `1. Open`, `1\) Open`, `(1) Open`, `**Step 1:** Open` or `Schri
 
 
 class StepNumber(NamedTuple):
-    """A step's `number`, and the `word` before it, if any."""
+    """A step number and its optional prefix, as in "Step 2"."""
 
     word: str
     number: int

@@ -72,7 +72,6 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
-    """Yield the messages and asides in a session's steps, excluding rewound branches."""
     parsed = [_parse_step(step, source) for step in steps]
     interjections = _find_interjections(steps)
 
@@ -102,7 +101,6 @@ def _find_replaced_prompts(steps: Sequence[Fields], parsed: Sequence[ExportedMes
 
 
 def _list_current(steps: Sequence[Fields], replaced_prompts: set[int]) -> Iterator[int]:
-    """Yield the indexes of the steps that are neither replaced prompts nor their descendants."""
     rewound_ids: set[str] = set()
     is_rewound = False
     for index, step in enumerate(steps):
@@ -128,7 +126,6 @@ def _parse_speech(message: Fields, step: Fields, source: Source) -> ExportedMess
 
 
 def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the role and text of anything said in a step outside its normal message."""
     attachment = as_dict(step.get("attachment"))
     if any(map(step.get, _INTERNAL)) or attachment.get("isMeta") or as_dict(step.get("message")).get("model"):
         return
@@ -157,7 +154,7 @@ def _list_answers(tool_result: Fields) -> Iterator[tuple[str, str]]:
 
 
 def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
-    """Return the texts typed while Claude was working that appear in no later step, by step index."""
+    """Find messages that the user typed while Claude was working, and that no later step records."""
     queued: dict[int, str] = {}
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
     for index, step in enumerate(steps):
@@ -174,7 +171,7 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
 
 
 def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
-    """Return the indexes of the `waiting` prompts that a step with this text removes from the queue."""
+    """Return the indexes of the queued prompts that this step consumes."""
     if step.get("preventContinuation"):  # A hook blocked the quoted prompt, or else the latest one.
         quoted = [index for index, prompt in waiting.items() if prompt in text]
         return quoted or [max(waiting)]

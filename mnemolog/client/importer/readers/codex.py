@@ -66,7 +66,6 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _find_payload(record: Fields) -> Fields:
-    """Return the innermost object of a line: a completed item, the payload, or else the line itself."""
     payload = as_dict(record.get("payload")) or record
     return as_dict(payload.get("item")) if payload.get("type") == "item_completed" else payload
 

@@ -110,7 +110,7 @@ class _Transcript:
             self._forgotten |= names & self.messages.keys()
 
     def _merge_copies(self, removed: set[str]) -> None:
-        """Merge rewritten copies into their originals, which take the copies' ids.
+        """Deduplicate rewritten messages, keeping the originals under the new ids.
 
         Gemini CLI often writes the retained messages again, with new ids and timestamps.
         """
@@ -141,7 +141,6 @@ class _Transcript:
 
 
 def _clean_text(text: str) -> str:
-    """Return a text without attached file contents, or "" if Gemini CLI wrote it only for the model."""
     is_for_the_model = text.lstrip().startswith(_CONTEXTS) or text == _SUMMARY_REPLY or _is_summary(text)
     return "" if is_for_the_model else text.partition(_FILE_CONTENTS)[0]
 

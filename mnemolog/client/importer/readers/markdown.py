@@ -43,7 +43,7 @@ _LONGEST_HEADING_CHARACTERS = 1_000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Section:
-    """The current headings, by level. `name` is the latest heading, which is used in a memory's former key."""
+    """The headings that currently apply. `name` is the latest one, which older releases used in keys."""
 
     headings: dict[int, str] = field(default_factory=dict)
     name: str = ""
@@ -53,13 +53,11 @@ class _Section:
         return max(self.headings, default=0)
 
     def open(self, level: int, heading: str, name: str) -> _Section:
-        """Return the section that starts with a new heading."""
         return _Section(
             {outer: text for outer, text in self.headings.items() if outer < level} | {level: heading}, name
         )
 
     def close(self) -> _Section:
-        """Return this section without its innermost heading."""
         return _Section({outer: text for outer, text in self.headings.items() if outer < self.level}, self.name)
 
 
@@ -77,11 +75,10 @@ class _Block:
         return "\n".join(self.lines).strip()
 
     def is_underlined_by(self, line: str) -> bool:
-        """Return whether a line of `===` or `---` makes this block a heading."""
         return not self.is_item and len(self.lines) == 1 and bool(_UNDERLINE.match(line))
 
     def find_lead(self, following: _Block) -> str:
-        """Return the text in this block that introduces the next one, or "" if there is none."""
+        """Return the part of this block that introduces the next block, if any."""
         if self.is_item or following.section is not self.section:
             return ""
 
@@ -212,7 +209,6 @@ def _flag_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
 
 
 def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
-    """Group `(line, is_code)` pairs into paragraphs and list items, each with its section. A block may be empty."""
     block = _Block(_Section())
     after_gap = False
     for line, is_code in lines:
@@ -239,7 +235,6 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
 
 
 def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | None:
-    """Start a new block at a heading, bold label, bullet or rule. Return None for other lines."""
     if heading := _HEADING.match(line):
         hashes, name = heading.groups()
         return _Block(section.open(len(hashes), name, name))
@@ -252,7 +247,7 @@ def _begin_block(line: str, section: _Section, *, after_gap: bool) -> _Block | N
 
 
 def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield the non-empty blocks, and any headings that are sentences and have no content."""
+    """Drop empty blocks, but keep a heading without content if it reads like a sentence."""
     empty_section = _Section()
     for section, members in groupby(blocks, key=attrgetter("section")):
         if section.level <= empty_section.level:
@@ -274,9 +269,9 @@ def _recover_sentence(bare: _Section) -> Iterator[_Block]:
 
 
 def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield a section's blocks, ending a bold label's scope after the single list or paragraph that it introduces.
+    """Limit a bold label to the first list or paragraph after it.
 
-    After a paragraph, the scope only ends if the label ends with a colon or sentence punctuation.
+    After a paragraph, this only applies if the label ends with a colon or sentence punctuation.
     """
     outer = section.close()
     first = None

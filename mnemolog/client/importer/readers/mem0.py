@@ -71,7 +71,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 
 def _parse_table_row(row: TableRow, source: Source) -> Item:
-    """Convert a row to a memory with all its forms, because we don't yet know whether the import is shared."""
+    """Convert a row to a memory in every format, because we don't yet know whether it will be shared."""
     personal = _parse_memory(row if _is_memory(row) else row.with_question.fields, source)
     if not isinstance(personal, ExportedMemory):
         return personal
@@ -109,7 +109,6 @@ def _list_headings(form: RowFields) -> tuple[str, ...]:
 
 
 def _parse_memory(row: Fields, source: Source) -> Item:
-    """Return a row as a memory, or Skipped if it is inactive or has no text."""
     if row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
         return Skipped(cause="deleted")
     if not find_name(row, *_TEXT_FIELDS):
@@ -118,7 +117,6 @@ def _parse_memory(row: Fields, source: Source) -> Item:
 
 
 def _make_memory(row: Fields, source: Source) -> ExportedMemory:
-    """Convert a row with text to a memory. Other fields become metadata."""
     text = find_name(row, *_TEXT_FIELDS)
     metadata = {
         name: value

@@ -62,7 +62,7 @@ def _assign_turns(record: Fields, turns: Sequence[Fields]) -> Iterator[str]:
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return a single message's conversation id, "" if it has none, or None if it is not a message."""
+    """Return the conversation id of a message ("" if it has none), or None if the record is not a message."""
     return find_name(record, *CHAT_FIELDS, *MORE_CHAT_FIELDS) if find_role(record) else None
 
 
@@ -87,6 +87,5 @@ def _find_owners(records: Sequence[Fields]) -> list[str]:
 
 
 def _find_turns(record: Fields) -> list[object]:
-    """Return the first list in a common field that contains a message with a known role, or []."""
     lists = (as_list(record.get(name)) for name in ("messages", "conversations", "conversation", "items", "history"))
     return next((turns for turns in lists if any(find_role(as_dict(turn)) for turn in turns)), [])

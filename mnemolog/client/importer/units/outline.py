@@ -48,10 +48,10 @@ Path = tuple[Scope, ...]
 
 @dataclass(slots=True)
 class _Frame:
-    """An open container, and the current `path` in it. Headings inside it cannot replace the first `fixed` scopes.
+    """The state of an open container. Headings inside it cannot replace the first `fixed` scopes of `path`.
 
-    `is_in_sequence` means that this or an outer container may be a step or a group of steps. In a group, `step_level`
-    is the heading level that counts as a step (0 until the first), and `step_count` numbers the steps.
+    `is_in_sequence` is true within a possible step or group of steps. `step_level` is the heading level of a group's
+    steps, or 0 until the first one.
     """
 
     container: Container
@@ -63,7 +63,7 @@ class _Frame:
 
 
 def place_blocks(blocks: Sequence[Block], title: Block | None) -> Iterator[tuple[Path, Node]]:
-    """Yield (path, block) for each block except headings. `title` is the page's title heading, if any."""
+    """Yield each block with the scopes around it, skipping headings. `title` is the page's title heading."""
     outline = _Outline(blocks)
     for block, following in zip_longest(blocks, blocks[1:]):
         outline.enter(() if block is title else _list_containers(block, following))
@@ -93,7 +93,6 @@ def find_common_path(paths: Sequence[Path]) -> Path:
 
 
 def _is_bare(heading: Block, following: Block | None) -> bool:
-    """Return whether a heading is last, or is directly followed by a heading of the same or a higher level."""
     return following is None or (following.node.type == "heading" and following.node.tag <= heading.node.tag)
 
 
@@ -119,14 +118,12 @@ class _Outline:
         return self._frames[-1].path
 
     def enter(self, containers: Sequence[Container]) -> None:
-        """Close and open containers until exactly these are open."""
         for depth, container in enumerate(containers, 1):
             if depth == len(self._frames) or self._frames[depth].container is not container:
                 self._frames[depth:] = [self._open(container, self._frames[depth - 1])]
         del self._frames[len(containers) + 1 :]
 
     def _open(self, container: Container, outer: _Frame) -> _Frame:
-        """Return the frame for a container within `outer`. A step or a label adds a scope to the path."""
         label = container.label
         is_unknown = not tags.is_independent(container.name) and not is_question(label)
         may_be_step = container.is_step or (is_unknown and self._name_counts[container.name] > 1)

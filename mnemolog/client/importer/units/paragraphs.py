@@ -16,8 +16,6 @@ from mnemolog.client.importer.units.unit import Unit
 
 
 class _Scope(NamedTuple):
-    """The `headings`, by level, that apply inside the containers with these `labels`."""
-
     labels: tuple[str, ...]
     headings: dict[int, str]
 
@@ -31,7 +29,6 @@ def list_units(blocks: Sequence[Block]) -> Iterator[Unit]:
 
 
 def _split_sections(blocks: Sequence[Block]) -> Iterator[tuple[tuple[str, ...], list[Block]]]:
-    """Yield (headings, blocks) for each section. Headings inside a labelled container end with it."""
     scopes = [_Scope((), {})]
     section: list[Block] = []
     for block, following in zip_longest(blocks, blocks[1:]):

@@ -35,7 +35,7 @@ PART_CHARACTERS = 1_500
 
 @dataclass(slots=True, eq=False)
 class Passage:
-    """A `lead`, and the items, rows or code that it introduces. `next_step` is the number that continues its list."""
+    """A paragraph and the list, table or code that it introduces. `next_step` is the next number in its list."""
 
     lead: str = ""
     pieces: list[str] = field(default_factory=list)
@@ -45,12 +45,12 @@ class Passage:
 
     @property
     def introduces(self) -> bool:
-        """Whether the passage is only a lead for what follows."""
+        """Whether the passage just introduces the next one."""
         is_short = not self.pieces and len(self.lead) < PART_CHARACTERS
         return is_short and bool(_INTRODUCES.search(self.lead.rpartition("\n\n")[2]))
 
     def list_bodies(self) -> list[str]:
-        """Return the passage as the bodies of one or more units."""
+        """Return the passage's text, split into pieces that each fit in a memory."""
         if self.is_table:
             return self._list_rows()
 
@@ -139,7 +139,6 @@ def _continue_list(steps: Passage, interruptions: Sequence[Passage], next_items:
 
 
 def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
-    """Add a block to the previous passage if it belongs there, and return whether it was added."""
     is_list = block.type.endswith("_list")
     is_code = block.type in {"fence", "code_block"}
     if passage.is_table:
@@ -163,7 +162,7 @@ def _extend_passage(passage: Passage, block: Node, pieces: list[str]) -> bool:
 
 
 def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
-    """Move a lead that introduces containers, such as a group of tabs, to the start of each container."""
+    """Copy an introductory paragraph into each of the tabs or other containers that follow it."""
     joined: list[Passage] = []
     introduction = None
     for passage in passages:
@@ -180,5 +179,4 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
 
 
 def _is_below(passage: Passage, outer: Passage) -> bool:
-    """Return whether a passage is nested more deeply inside another passage's containers."""
     return passage.labels != outer.labels and is_within(passage.labels, outer.labels)

@@ -21,12 +21,15 @@ from mnemolog.client.importer.units.passages import Passage
 _MAX_STEP_PASSAGES = 100
 """Numbers that are further apart than this are chapters rather than steps."""
 _ALTERNATIVES = frozenset(("option", "method", "alternative", "example", "scenario", "case", "solution", "figure"))
-"""Words as in "Option 2". If one is missing from this list, more text is joined than necessary."""
+"""Numbered words that mark alternatives rather than steps, as in "Option 2".
+
+If a word is missing, we just join more text than necessary.
+"""
 
 
 @dataclass(slots=True)
 class PlacedPassage:
-    """A passage, and its place in the outline."""
+    """A passage and its position in the page's outline."""
 
     path: Path
     passage: Passage
@@ -34,7 +37,7 @@ class PlacedPassage:
 
 
 class _Step(NamedTuple):
-    """A numbered line or scope within `path`. It covers the passages from `start` up to, but excluding, `end`."""
+    """A numbered step that spans `passages[start:end]`."""
 
     label: StepNumber
     path: Path
@@ -68,7 +71,7 @@ def _include_final_containers(passages: Sequence[PlacedPassage]) -> None:
 
 
 def _include(placed: PlacedPassage, depth: int) -> None:
-    """Flag a passage as part of a procedure, and keep its scopes from `depth` on from starting their own sections."""
+    """Mark a passage as part of a procedure, so that its inner scopes don't start new sections."""
     placed.is_in_procedure = True
     for scope in placed.path[depth:]:
         scope.is_apart = False
@@ -80,7 +83,7 @@ def _is_in_container(path: Path, outer: Path) -> bool:
 
 
 def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Step]]:
-    """Yield each step with the next one, which is either its sibling or continues the count under another heading."""
+    """Yield pairs of consecutive steps, even if they are under different headings."""
     siblings: dict[tuple[Path, StepNumber], _Step] = {}
     latest: _Step | None = None
     for step in _list_steps(passages):
@@ -100,7 +103,6 @@ def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Ste
 
 
 def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
-    """Yield each numbered scope and line, in the page's order."""
     ends = {scope: index + 1 for index, placed in enumerate(passages) for scope in placed.path}
     for index, placed in enumerate(passages):
         for depth, scope in enumerate(placed.path):
@@ -120,6 +122,5 @@ def _read_number(line: str) -> StepNumber | None:
 
 
 def _list_lines(passage: Passage) -> list[str]:
-    """Return the lines that can start a step: the lead's lines, and the first line of each item."""
     items = [] if passage.is_table else passage.pieces
     return [*passage.lead.split("\n"), *(item.partition("\n")[0] for item in items)]

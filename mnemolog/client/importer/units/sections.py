@@ -34,7 +34,7 @@ _UNIT_CHARACTERS = 800
 
 
 class _Fragment(NamedTuple):
-    """An indivisible text: a passage, part of a long list, or a row. `position` gives its order on the page."""
+    """A piece of text that is never split, such as a passage or table row."""
 
     position: int
     path: Path
@@ -44,7 +44,6 @@ class _Fragment(NamedTuple):
 
 
 _Part = list[_Fragment]
-"""The fragments of one unit."""
 
 
 def list_units(blocks: Sequence[Block], title: Block | None) -> list[Unit]:
@@ -66,7 +65,7 @@ def list_units(blocks: Sequence[Block], title: Block | None) -> list[Unit]:
 
 
 def _list_passages(blocks: Sequence[Block], title: Block | None) -> list[PlacedPassage]:
-    """Return the passages of a page, without images and other markup. A step with only an image keeps its title."""
+    """Return a page's passages without images and other markup, keeping the titles of image-only steps."""
     groups = []
     for path, placed_nodes in groupby(place_blocks(blocks, title), key=itemgetter(0)):
         groups.append((path, [Block((), node) for _, node in placed_nodes if is_content(render(node))]))
@@ -82,7 +81,7 @@ def _list_passages(blocks: Sequence[Block], title: Block | None) -> list[PlacedP
 
 
 def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
-    """Yield the passages, moving any that only introduces containers to the start of each container."""
+    """Copy introductory passages into the containers that they introduce."""
     for _, group in groupby(passages, key=lambda placed: _list_headings(placed.path)):
         neighbours = list(group)
         for placed in neighbours:
@@ -92,7 +91,6 @@ def _pass_leads(passages: Sequence[PlacedPassage]) -> Iterator[PlacedPassage]:
 
 
 def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
-    """Split long passages into parts, and tables outside steps into rows."""
     fragments: list[_Fragment] = []
     for placed in passages:
         is_in_step = placed.is_in_procedure and not any(map(_may_be_chapter, _list_headings(placed.path)))
@@ -113,14 +111,12 @@ def _may_be_chapter(heading: Scope) -> bool:
 
 
 def _find_section(path: Path) -> Path:
-    """Truncate a path after its innermost scope that starts a section."""
     while path and not path[-1].is_apart:
         path = path[:-1]
     return path
 
 
 def _list_headings(path: Path) -> list[Scope]:
-    """Return the headings of a path, without those within a step."""
     headings = []
     for scope in path:
         if scope.kind == "step":
@@ -131,7 +127,6 @@ def _list_headings(path: Path) -> list[Scope]:
 
 
 def _pack_section(fragments: Sequence[_Fragment], depth: int) -> Iterator[list[_Part]]:
-    """Yield each series of parts that belong together. `depth` is the number of scopes in the section's path."""
     parts: list[_Part] = []
     for bundle in _list_bundles(fragments, depth):
         if len(bundle) == 1 and bundle[0].is_row:
@@ -167,7 +162,6 @@ def _can_join(part: _Part, bundle: _Part) -> bool:
 
 
 def _fits(part: _Part) -> bool:
-    """Return whether the fragments fit in one unit, including separators and the names of inline scopes."""
     has_steps = any(fragment.is_in_procedure for fragment in part)
     scopes = {scope for fragment in part for scope in fragment.path if not scope.is_apart}
     size = sum(len(fragment.text) + len("\n\n") for fragment in part) + sum(len(scope.text) for scope in scopes)
@@ -187,7 +181,6 @@ def _find_path(part: _Part) -> Path:
 
 
 def _make_unit(part: _Part, part_name: str) -> Unit:
-    """Return a part's unit. `part_name` labels it as incomplete, and is "" if the section has only this part."""
     path = _find_path(part)
     headings = tuple(_name_heading(scope) for scope in path if scope.kind != "label")
     labels = tuple(scope.text for scope in path if scope.kind == "label")
@@ -197,7 +190,7 @@ def _make_unit(part: _Part, part_name: str) -> Unit:
 
 
 def _write_paragraphs(part: _Part, depth: int) -> tuple[str, ...]:
-    """Return a part's body in pieces. A procedure is one piece, and so is each scope at `depth`."""
+    """Split a part's text into paragraphs, keeping each procedure and nested scope in one piece."""
     groups = [part[:1]]
     for previous, fragment in pairwise(part):
         shares_scope = len(_find_path([previous, fragment])) > depth
@@ -215,7 +208,7 @@ def _name_heading(scope: Scope) -> str:
 
 
 def _write_body(part: _Part, depth: int) -> str:
-    """Join fragments, inserting the name of each scope from `depth` onwards where it starts."""
+    """Join the fragments into one text, labelling any scopes nested deeper than `depth`."""
     texts = []
     for scopes, group in groupby(part, key=lambda fragment: fragment.path[depth : depth + 1]):
         if scopes:

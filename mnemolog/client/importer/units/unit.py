@@ -13,11 +13,11 @@ PART_NAME = re.compile(r"\(incomplete: part (?:\d++ of \d++|of a section)\)\n?")
 
 
 class Unit(NamedTuple):
-    """A self-contained `body`, with its `headings` and the `title` from the front matter.
+    """A part of a page that becomes one memory.
 
-    `name` is the file name, used if the page has no title. `containers` lists the labels of the enclosing tabs and
-    admonitions. `folder` distinguishes pages with the same title. If the page was split by section, `paragraphs` lists
-    the parts of the body that can be omitted individually.
+    `title` comes from the front matter, and `name` (the file name) is the fallback. `containers` lists the labels of
+    the enclosing tabs and admonitions. `folder` distinguishes pages with the same title. If the page was split by
+    section, `paragraphs` lists the parts of the body that can be omitted individually.
     """
 
     title: str
@@ -59,5 +59,5 @@ class Unit(NamedTuple):
 
 
 def name_part(number: int, count: int) -> str:
-    """Return the label that tells a model that it is reading only a part, or "" if there is just one part."""
+    """Return a label that warns the model that a text is incomplete, or "" if there is only one part."""
     return f"(incomplete: part {number} of {count})" if count > 1 else ""
