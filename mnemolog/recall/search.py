@@ -68,7 +68,7 @@ class ScopedSearch:
         locate_models: Callable[[], Path] | None = None,
         allows_statements: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`wait` is how many seconds to wait for the index; `behind` returns why it is not up to date.
+        """`wait` is the index timeout in seconds. `behind` returns the reason why the index is lagging.
 
         By default, message vectors are stored in the same index and embedded by this process. `locate_models` returns
         the folder for caching the calibrations of custom models.
@@ -115,7 +115,7 @@ class ScopedSearch:
             return await self._messages.find(partition, scope, plan, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
-        """Return the best memories and the best messages, of the kinds that the question includes."""
+        """Search both memories and messages, unless the question excludes one of them."""
         if not self._allows_statements():
             if question.is_greeting:
                 return SearchAnswer([]), MessageAnswer([])
@@ -154,7 +154,7 @@ class ScopedSearch:
         return SearchAnswer([hit for hits, _ in answers for hit in hits], sum(waiting for _, waiting in answers))
 
     async def _find_shared(self, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
-        """Search the shared memories. If their partition is unavailable, report one waiting memory."""
+        """Search the shared memories. If they are unavailable, report one missing memory instead of failing."""
         partition = self._find_partition(scope)
         section_hits: Sequence[RankedMemory] = ()
         try:
@@ -173,8 +173,7 @@ class ScopedSearch:
     async def advance_index(self, scope: Scope) -> IndexProgress:
         """Start embedding an owner's texts, wait a few seconds, and return the progress.
 
-        Raises Unavailable if the model or the index is unavailable. No message is embedded with a model that the index
-        rejects.
+        Raises Unavailable if the model or index is unavailable. Nothing is embedded if the index rejects the model.
         """
         partition = self._find_partition(scope)
         messages = await self._messages.advance_index(partition, scope, partial(self._require_index, partition))
@@ -196,7 +195,7 @@ class ScopedSearch:
         return self._indexing.count_backlog()
 
     def explain_lag(self) -> str:
-        """Return why some memories cannot be searched by meaning yet, as far as this process knows, or ""."""
+        """Explain why semantic search is lagging, or return "" if this process knows of no reason."""
         return self._behind()
 
     async def _require_index(self, partition: int) -> None:
@@ -223,7 +222,6 @@ class ScopedSearch:
         return LazyEncoding(join_turns, keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS), self._wait)
 
     def _add_level(self, query: LazyEncoding) -> LazyEncoding:
-        """Add the small talk level to a turn's encoding."""
 
         async def encode_with_level(embedded_text: str) -> Encoding:
             encoding = await query.get()  # The model's name is known once it is loaded.

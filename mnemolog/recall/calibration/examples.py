@@ -20,7 +20,7 @@ _LAYOUT = "2"
 
 
 class Examples(NamedTuple):
-    """The sentences in `examples.toml`, with each sentence's section and a mask for its kind."""
+    """The sentences in `examples.toml`, labelled with their section and kind."""
 
     texts: list[str]
     sections: NDArray[np.str_]
@@ -72,7 +72,7 @@ def read_frames() -> list[Frames]:
 
 
 def fill_frames() -> dict[str, str]:
-    """Generate a short and a long message per frame, each mapped to its secret sentence or ""."""
+    """Generate training messages from the templates. Each maps to its secret sentence, or to "" if it is harmless."""
     random = Random(0)  # noqa: S311 -- every process must make the same messages
     messages = {}
     for language in read_frames():

@@ -41,7 +41,6 @@ class Calibration(NamedTuple):
     unrelated: Matrix
     """The median and 99.5th percentile of the cosine between unrelated texts."""
     fingerprint: Matrix
-    """The result of `take_fingerprint`."""
 
     def probe_turn(self, vector: Sequence[float]) -> Matrix:
         """Score how relevant each kind of fact is to a turn."""
@@ -99,7 +98,7 @@ def _encode_in_batches(embedder: Embedder, texts: Sequence[str], on_progress: Ca
 
 
 def _list_stored_tokens(message: Encoding) -> Matrix:
-    """Return a message's token vectors reduced to signs, as in `match_tokens`, or zeros if it has none."""
+    """Return a message's token vectors as they are stored, reduced to their signs. Return zeros if it has none."""
     dimension = message.tokens.vectors.shape[1] if message.tokens else len(message.vector)
     # A token has one bit for each dimension, rounded up to whole bytes.
     packed = np.frombuffer(pack_tokens(message.tokens), np.uint8).reshape(-1, -(-dimension // 8))

@@ -21,13 +21,13 @@ _STEM = re.compile(r"([^\W\d_]{1,5})[^\W\d_]*")
 """Captures the first five letters of a word, such as "passw" for "passwords"."""
 _SENTENCE_END = re.compile(r"[.!?]\s|\n")
 _LEAST_FEATURES = 4
-"""A shorter sentence is scored as if it had this many features, so that one word does not weigh too much."""
+"""Short sentences are padded to this many features, so that a single word can't dominate."""
 _SMOOTHING = 2
 """Added to each feature's counts, so that rare features have weights near 0."""
 
 
 def score_wording(text: str) -> float:
-    """Return the highest score of any sentence: above 0 for a secret, and about 0 in an unknown language."""
+    """Score a text by its most suspicious sentence. Secrets score above 0, and unknown languages score about 0."""
     weights = load_wording()
     scores = [
         math.fsum(weights.get(feature, 0.0) for feature in features) / math.sqrt(max(len(features), _LEAST_FEATURES))

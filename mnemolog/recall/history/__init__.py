@@ -1,1 +1,1 @@
-"""One owner's cached index of messages, and the snapshot through which a search reads it."""
+"""Cache each owner's message index, and provide snapshots of it for searches."""

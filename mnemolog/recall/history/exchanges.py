@@ -107,7 +107,7 @@ def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
 
 
 def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.int64]:
-    """Return text numbers in which questions only count as duplicates if their replies also match."""
+    """Number the texts for deduplication, treating questions as duplicates only if their replies match too."""
     places, starts, ends = exchanges
     depths = np.arange(len(places)) - np.repeat(starts, ends - starts)
     # Hash each exchange. The factors make the hash order-dependent, and are odd so that overflow loses no bits.
@@ -122,10 +122,11 @@ def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.in
 def attach_exchanges(
     table: MessageTable, exchanges: Exchanges, numbers: NDArray[np.int64], chosen: Places, shown: Places
 ) -> dict[int, list[int]]:
-    """Return the messages to attach to each chosen message: its replies, and duplicates of shown exchanges.
+    """Find the messages that should be shown along with each chosen message.
 
-    "Any allergy?" and "Yes" may refer to a different person in each chat, so a duplicate is attached to the preceding
-    shown message in its own chat. `numbers` comes from `number_exchanges`.
+    These are its replies, and any duplicates of exchanges that are shown. "Any allergy?" and "Yes" may refer to a
+    different person in each chat, so a duplicate is attached to the preceding shown message in its own chat. `numbers`
+    comes from `number_exchanges`.
     """
     questions = exchanges.questions
     attached = {

@@ -54,7 +54,7 @@ class MessageIndex:
         self._hidden_below = 0
         """While the owner is being erased, rows below this ordinal are hidden. Otherwise 0."""
         self._requests = self._served_requests = 0
-        """The number of refresh requests, in total and at the start of the last read."""
+        """Counts the refresh requests made and served, so that concurrent searches can share one read."""
         self._clear()
 
     def _clear(self) -> None:
@@ -123,7 +123,10 @@ class MessageIndex:
         return [later for _, _, later in await self._store.page(self._partition, index, limit=count, after=after)]
 
     async def read_question(self, reply: Row) -> Row | None:
-        """Return the question that a reply references, or else the most recent user message before it."""
+        """Return the question that a reply answers.
+
+        If it isn't recorded, use the last user message before the reply.
+        """
         tenant, agent, invoker = self.scope
         if "question" in reply:
             (question,) = await self._store.rows(self._partition, [keys.message(tenant, reply["question"])])
@@ -136,7 +139,7 @@ class MessageIndex:
         return page[0][2] if page else None
 
     async def _read_new(self) -> bool:
-        """Append new messages. If there are too many or one was erased, clear the table and return False."""
+        """Append new messages. If there are too many, or one was erased, clear the table and return False."""
         entries = await self._list_new() if self._count else None
         if entries is None:
             self._clear()
@@ -218,7 +221,6 @@ class MessageIndex:
         self._prefetch_start = len(self._table)
 
     def _make_request(self, start: int) -> EmbeddingRequest | None:
-        """Build a request for the missing vectors from `start` onwards, or return None if there are none."""
         unembedded = np.flatnonzero(~self._table.embedded[start:]) + start
         if not len(unembedded):
             return None

@@ -17,13 +17,13 @@ from mnemolog.recall.language.wording import split_words
 
 _READ_CHARACTERS = 2_000
 _LEAST_ENTRIES, _LEAST_VARIED_ENTRIES = 5, 12
-"""The minimum log size if only numbers vary, and if words vary too."""
+"""How many entries make a log. More are needed if the words vary as well as the numbers."""
 _LEAST_WORDS, _WORD_SHARE, _LENGTH_SLACK = 2, 0.65, 0.25
-"""The minimum number and fraction of shared content words, and the allowed difference in length."""
+"""How similar log entries must be: the words that they share, and how much their lengths may differ."""
 
 
 class _Shortfall(NamedTuple):
-    """How many more `entries` a text needed to form a log when the table had `table_length` messages."""
+    """Records how many more `entries` a text needed to form a log when it was last checked."""
 
     table_length: int
     entries: int
@@ -67,7 +67,6 @@ class LogFinder:
 
 
 def _match_length(table: MessageTable, place: int, start: int = 0) -> Mask:
-    """Flag the user messages from `start` onwards whose length is similar to the one at `place`."""
     length = int(table.length[place])
     is_alike: Mask = np.abs(table.length[start:] - length) <= int(_LENGTH_SLACK * length)
     return is_alike & ~table.by_assistant[start:]

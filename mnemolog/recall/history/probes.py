@@ -31,7 +31,6 @@ class Probes:
         self._table = table
         self._vectors = vectors
         self.values: dict[int, Matrix] = {}
-        """The value of each probe, by a message's position."""
         self.in_first_person: set[int] = set()
         """The probed messages that contain a first-person word such as "I"."""
         self.statements: set[int] = set()
@@ -67,7 +66,7 @@ class Probes:
         values[:, TOLD_KINDS] /= np.sqrt(excess)[:, None]
         values[:, CHANGE] /= np.sqrt(excess)
 
-        # The examples cannot cover every fact, so a short first-person sentence always counts as a statement.
+        # The examples can't cover every fact, so short first-person sentences always count as statements.
         lengths = table.length[places]
         is_plain = in_first_person & ~table.asks[places] & (lengths <= WEIGHTS.short_reply_bytes)
         is_lasting = (values[:, LASTING] >= WEIGHTS.least_lasting) & (in_first_person | (lengths <= UNCUT_CHARACTERS))
@@ -78,7 +77,6 @@ class Probes:
         self.in_first_person.update(places[in_first_person].tolist())
 
     async def _probe(self, places: Places, calibration: Calibration) -> Matrix:
-        """Return each probe's value for each message, or NaN if its vectors are missing."""
         if len(calibration.token_probes):
             return _discount_secrecy(await self._probe_tokens(places, calibration))
 
@@ -92,7 +90,6 @@ class Probes:
         return await self._vectors.project(places, probes[:, :-1]) + probes[:, -1]
 
     async def _probe_tokens(self, places: Places, calibration: Calibration) -> Matrix:
-        """Return each probe's highest token score for each message."""
         probes = calibration.token_probes
         tokens = await self._vectors.read_tokens(places.tolist())
         values = match_tokens(probes[:, :-1], [tokens.get(place, b"") for place in places.tolist()]) + probes[:, -1]

@@ -41,12 +41,11 @@ class HitReader:
         self._withdrawals = index.withdrawals
         self._table = table
         self._ranked_count = len(table)
-        """The table's length when the search began. The search's masks have no entry for later messages."""
+        """The index may grow during a search, but the search's masks only cover this many messages."""
         self._where = where
         self._rows: Rows = {}
         self._expected: Sequence[int] = ()
         self.places: dict[str, int] = {}
-        """The position of each message that was read, by its id."""
 
     def expect(self, places: Sequence[int]) -> None:
         """Include these messages in the next read, to save a round trip."""
@@ -59,7 +58,7 @@ class HitReader:
         )
 
     async def read(self, places: Sequence[int]) -> Rows:
-        """Return the rows of these messages, and None for any others that have turned out to be withdrawn."""
+        """Read messages by position. Hidden ones map to None, including any others that were found to be withdrawn."""
         unread = [place for place in dict.fromkeys([*places, *self._expected]) if place not in self._rows]
         new_rows = await self._read_new(unread) if unread else {}
         self._rows |= new_rows
@@ -96,7 +95,6 @@ class HitReader:
 
 
 def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
-    """Return a message with its spoken text as the content, or None if it must not be shown."""
     if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
         return None
     return cast("MessageRow", {**row, "content": extract_speech(row)})

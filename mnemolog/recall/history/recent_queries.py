@@ -16,7 +16,6 @@ class RecentQueries:
 
     def __init__(self) -> None:
         self._queries: dict[str, LazyEncoding] = {}
-        """The least recently used query comes first."""
 
     @property
     def size(self) -> int:
@@ -26,7 +25,7 @@ class RecentQueries:
 
     def share(self, query: LazyEncoding) -> LazyEncoding:
         """Return the cached query with the same text, or else cache and return this query."""
-        # Drop encodings from endpoints, which have no tokens, because they may be placeholders for rejected queries.
+        # Drop encodings that came from an endpoint, because they may be placeholders for rejected queries.
         self._queries = {
             text: kept for text, kept in self._queries.items() if kept.encoding is None or kept.encoding.tokens
         }

@@ -51,9 +51,10 @@ class History:
         return [*places, *(question for question in map(self.find_question, places) if question != NONE)]
 
     async def find_secrets(self, places: Sequence[int]) -> dict[int, float]:
-        """Return the secrecy of each message that should only be recalled on request. The table must not be open.
+        """Find the messages that may contain secrets, and return their secrecy scores. The table must not be open.
 
-        This includes user messages that cannot be probed yet, and replies to a request for a secret.
+        These are only recalled on request. They include user messages that can't be probed yet, and replies to a
+        request for a secret.
         """
         rows = await self.reader.read(self.add_questions(places))
         secrets = {}

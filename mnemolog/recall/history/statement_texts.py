@@ -23,7 +23,10 @@ _ASKED_FACT = re.compile("|".join(language.about_own_fact for language in LANGUA
 
 
 def cut_statement(text: str) -> str:
-    """Return a short text unchanged, or the first-person sentences of a long one. Return "" if it states nothing."""
+    """Extract what a message says about its author, or return "" if it says nothing.
+
+    Short texts are kept whole, while long ones are reduced to their first-person sentences.
+    """
     if len(text) <= UNCUT_CHARACTERS:
         tells_nothing = is_small_talk(text) or _ASKED_FACT.fullmatch(" ".join(split_words(text)))
         return "" if tells_nothing else text

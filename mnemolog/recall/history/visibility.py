@@ -12,11 +12,11 @@ class Visibility(NamedTuple):
     """Three masks over a table, each a subset of the previous one."""
 
     showable: Mask
-    """Messages in the question's scope that pass its filter and were not withdrawn by a large undo."""
+    """Messages that are in scope, pass the filter, and aren't known to be withdrawn."""
     new: Mask
-    """Messages that the caller does not have yet. Known ones still count as repeats, to keep counts stable."""
+    """Messages that the caller doesn't have yet. The others still count as repeats, to keep the counts stable."""
     offerable: Mask
-    """Messages that may be offered without matching. This excludes copies of the query."""
+    """Messages that may be included even if they don't match. Copies of the query are excluded."""
 
 
 def find_visible(table: MessageTable, question: MessageQuestion, withdrawn: list[int]) -> Visibility:

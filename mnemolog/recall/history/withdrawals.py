@@ -3,8 +3,9 @@
 1. Withdrawals are only visible in rows, not in blocks. Once searches have read enough messages from one undo, all of
    the owner's messages in that undo are looked up and cached.
 2. Reversing the undo reinstates its messages, so each search checks whether the reversal has changed since the lookup.
-3. Abandoned messages also return when their edit is undone, but that undo's id cannot be derived. Each search therefore
-   checks the oldest, the newest, and a rotating sample, because undoing one writer's changes may affect neither end.
+3. Messages abandoned by an edit return when the edit is undone, but we can't derive that undo's id. Each search
+   therefore checks the oldest and newest messages. It also checks a rotating sample, since undoing one writer's changes
+   may affect neither end.
 
 A *reversal* is the undo of an undo. An *abandonment* is the undo by which an edit drops a branch of a conversation.
 """
@@ -29,12 +30,12 @@ _PAGE_ROWS, _ROTATING_PROBES = 500, 6
 
 
 class _LargeUndo(NamedTuple):
-    """The positions of an undo's messages, and its reversal's latest change when they were read."""
+    """The messages withdrawn by a large undo. `reversed_until` lets us detect a later reversal."""
 
     places: list[int]
     reversed_until: Place | None
     unprobed: deque[int]
-    """The same positions, least recently checked first."""
+    """The positions again, ordered so that the least recently checked comes first."""
 
 
 class Withdrawals:
@@ -60,7 +61,7 @@ class Withdrawals:
         return places
 
     async def record_rows(self, rows: Iterable[Row]) -> list[int]:
-        """Record the rows that a search has read, and return the positions in any newly detected large undos."""
+        """Track withdrawn rows. If this reveals a large undo, return the positions of all its messages."""
         undo_ids = set()
         for row in rows:
             if row.get("withdrawn") and (undo_id := row.get("undo")):
@@ -75,7 +76,6 @@ class Withdrawals:
         return places
 
     async def _is_unchanged(self, undo_id: str, undo: _LargeUndo) -> bool:
-        """Return whether an undo's messages are still withdrawn."""
         if await self._read_reversal(undo_id) != undo.reversed_until:
             return False
         if not is_abandonment(undo_id) or not undo.places:
@@ -106,7 +106,6 @@ class Withdrawals:
         return _LargeUndo(places, reversed_until, deque(places))
 
     async def _read_reversal(self, undo_id: str) -> Place | None:
-        """Return the timestamp and key of the last change by an undo's reversal, or None if there is none."""
         tenant = self._scope.tenant
         index = keys.undone(tenant, name_reversal(tenant, undo_id))
         page = await self._store.page(self._partition, index, limit=1, newest_first=True)

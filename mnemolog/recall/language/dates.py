@@ -160,7 +160,7 @@ def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) 
 
 
 def read_date(match: re.Match[str], grammar: Grammar, years: Sequence[int]) -> list[Days]:
-    """Return the day, month or year that a date pattern has matched. Without a year, return it for each of `years`."""
+    """Convert a matched date to ranges of days. If it has no year, return one range for each of `years`."""
     parts = {name: value for name, value in match.groupdict().items() if value}
     # The month is a name or a number, or -1 if only a year is given.
     month = grammar.numbers["month"][parts["month"]] + 1 if "month" in parts else int(parts.get("number", -1))
@@ -198,7 +198,7 @@ def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -
 
 
 def _find_unit(day: date, unit: int, back: int) -> Days:
-    """Return the calendar day, week, month, year or weekend that is `back` units before the one containing `day`."""
+    """Return the calendar period (such as a week or month) that is `back` units before `day`."""
     if unit == _DAY:
         return _span(day - timedelta(back), 1)
     if unit == _YEAR:

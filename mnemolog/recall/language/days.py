@@ -19,18 +19,17 @@ _PAST_KINDS = frozenset(
     {"today", "yesterday", "two_days_ago", "three_days_ago", "ago"}
     | {"last_weekday", "weekday_of_last_week", "weekday_of_week_before_last"}
 )
-"""The kinds of `Language.times` that can name a single day and do not depend on the tense."""
+"""Relative times that can refer to a single past day, whatever the tense."""
 _DAYS_AHEAD = {"tomorrow": 1, "in_two_days": 2, "in_three_days": 3}
 _UNIT_DAYS = (1, 7)
 """The lengths of a day and a week. "In a month" is too vague to identify a day."""
 _SATURDAY = 5
 
 _Reader = Callable[[re.Match[str]], list[date]]
-"""Converts a match to the days it could refer to."""
 
 
 class DayMentions(NamedTuple):
-    """The days that a text could refer to, and the `rest` of the text."""
+    """The days mentioned in a text. `rest` is the text without those mentions."""
 
     days: set[date]
     rest: str
@@ -59,7 +58,6 @@ def find_days(text: str, languages: Iterable[Language], today: date) -> DayMenti
 
 
 def _list_readers(grammars: Sequence[Grammar], today: date) -> Iterator[tuple[str, re.Pattern[str], _Reader]]:
-    """Yield (kind, pattern, reader) tuples in the order they should be tried."""
     for grammar in grammars:
         for pattern in grammar.dates:
             if "day" in pattern.groupindex:
@@ -80,7 +78,6 @@ def _read_nearest_date(grammar: Grammar, today: date, match: re.Match[str]) -> l
 
 
 def _read_past_day(kind: str, grammar: Grammar, today: date, match: re.Match[str]) -> list[date]:
-    """Return the day for a phrase such as "two days ago". Longer periods give an empty list."""
     first, end = count_back(kind, match, grammar, today)
     return [first] if (end - first).days == 1 else []
 

@@ -24,7 +24,7 @@ def split_sentences_keeping_dates(text: str) -> list[str]:
 
 
 def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: bool = False) -> str:
-    """Return the best sentence and as much surrounding text as fits, or the beginning if nothing matches.
+    """Extract the passage around the sentence that best matches the query. If none matches, use the beginning.
 
     Cuts are marked with an ellipsis. With `prefers_beginning`, the passage starts at the beginning if it can still
     include the best sentence.
@@ -88,7 +88,6 @@ def add_last_question(passage: str, text: str) -> str:
 
 
 def _split(sentence: str, most_bytes: int) -> list[str]:
-    """Split a sentence into pieces that fit, between words where possible."""
     if len(sentence.encode()) <= most_bytes:
         return [sentence] if sentence else []
 

@@ -84,7 +84,7 @@ class Vocabulary:
         """Phrases that can be followed by a name, as in "Hello Ann" or "Thanks Bob"."""
         self.small_talk = Phrases(*small_talk)
         self.chatter = Phrases(*small_talk, language.fillers)
-        """All phrases that can appear in small talk, which must also include one from `small_talk`."""
+        """Words that may appear in small talk. At least one must also be in `small_talk`."""
         self.talking = Phrases(language.talking)
         self.past = Phrases(language.past, language.talking, language.since)
         self.since = Phrases(language.since)
@@ -149,7 +149,7 @@ def _collect_common_words(language: Language) -> frozenset[str]:
 
 
 def detect_languages(words: Words) -> list[Language]:
-    """Guess the languages of some words, from their script and from the most matches with common words."""
+    """Guess the possible languages from the script and from common words."""
     text = "".join(words)
     by_script = [language for language, script in _SCRIPTS.items() if script.search(text)][:1]
     counts = {

@@ -25,7 +25,7 @@ class MemoryFilter(NamedTuple):
     on_topic: Mask | None = None
     """Eligible memories from the requested period, or that mention its date. Others need a high score."""
     has_copies: Mask | None = None
-    """The memories that represent older copies of their text. Those copies are not eligible."""
+    """The memories that were kept in place of older duplicates."""
 
     def stands_for_copies(self, places: Iterable[int | None]) -> bool:
         """Return whether any of these memories represents older copies."""
@@ -62,9 +62,9 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
 
 def _flag_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
-    """Return masks of the older duplicates, and of the newest duplicates that represent them.
+    """Flag the older duplicates, and the newest copies that are kept in their place.
 
-    A copy outside the requested period may score too low, so it never represents a copy inside.
+    A copy outside the requested period may score too low, so it never replaces one inside the period.
     """
     is_older, has_copies = np.zeros((2, len(eligible)), bool)
     places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # On a tie, keep the first.

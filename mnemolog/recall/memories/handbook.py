@@ -33,7 +33,7 @@ _WORD = re.compile(r"\w+")
 _SHORT_CHARACTERS = 500
 _SEARCHED_CHARACTERS = 3_000
 _LEAST_STEPS_SHARE = 0.8
-"""The fraction of a paragraph's score that numbered steps need in order to replace it."""
+"""Numbered steps can replace a paragraph if they reach this fraction of its score."""
 
 
 def find_headings(row: MemoryRow) -> str:
@@ -70,7 +70,7 @@ def remove_heading_words(query: str, headings: str) -> str:
 
 
 def ask_for_section(question: SearchQuestion, hits: Sequence[RankedMemory]) -> SearchQuestion | None:
-    """Return a follow-up search in the sections that the query may refer to, or None if `hits` is enough.
+    """Build a follow-up search within the sections that the query may name, or return None if none is needed.
 
     Long procedures score lower than short texts that mention their heading, so the first search may miss them.
     """
@@ -153,7 +153,10 @@ def _prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
 
 
 def _gives_way(hit: RankedMemory, steps: RankedMemory) -> bool:
-    """Return whether a hit is a short paragraph from the same page as `steps`, with only a slightly better score."""
+    """Return whether `steps` may replace a hit.
+
+    The hit must be a short, similarly scored paragraph on the same page.
+    """
     text = hit.memory["content"]
     if len(text) > _SHORT_CHARACTERS or _LIST_OR_ROW.search(text) or steps.score < _LEAST_STEPS_SHARE * hit.score:
         return False

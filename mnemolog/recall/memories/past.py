@@ -30,14 +30,13 @@ class PastSearch:
         self._past = past
         self._nearest_today = nearest_today
         self._today = WordMatches([], {}, np.zeros(0), TermIndex())
-        """The keyword matches for the current memories."""
         self._is_unchanged = np.zeros(0, bool)
         """For each position in `_today`, whether the memory is unchanged since the requested time."""
         self._replayed: dict[str, PastMemory] = {}
         """The past versions of changed memories, read from the log and keyed by id."""
 
     async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
-        """Return the best memories. Without `unchanged`, all are replayed."""
+        """Return the best matches. If `unchanged` is None, all memories are replayed from the log."""
         changed = None  # The ids to replay. None means all.
         if unchanged is not None:
             self._today, self._is_unchanged, changed = unchanged

@@ -31,9 +31,8 @@ from mnemolog.recall.planning.query import WeightedQuery, weigh_query
 from mnemolog.recall.weights import WEIGHTS
 
 _MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
-"""The initial number of candidates per requested result."""
 _COMPARISONS_PER_LOOKUP = 12
-"""A lookup by id costs about as much as this many vector comparisons.
+"""Looking up a vector by id costs about as much as this many comparisons.
 
 Ids are therefore only passed if few memories are eligible. Otherwise the hits are filtered afterwards.
 """
@@ -43,12 +42,12 @@ _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 """A placeholder until keyword matches are loaded. Semantic searches may never need them."""
 
 Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
-"""Takes a vector, a limit, and the ids to search among (None for all). Returns the hits, nearest first."""
+"""A vector search. Takes a vector, a limit and optional ids to search among, and returns the nearest hits first."""
 CosineByVersion = dict[TextVersion, float]
 
 
 class Candidate(NamedTuple):
-    """A memory before its row is read."""
+    """A scored memory whose row has not been read yet."""
 
     name: TextVersion
     score: float
@@ -58,8 +57,8 @@ class Candidate(NamedTuple):
 class _Meaning(NamedTuple):
     """The semantic scores of some memories for a query.
 
-    `scores` is used for ranking, and `similarities` contains the plain cosines shown to callers. No other memory scores
-    above `farthest`. If `is_exhausted` is true, no other memory reaches the threshold.
+    `scores` is used for ranking, and `similarities` holds the plain cosines that callers see. `farthest` is an upper
+    bound for all other memories. `is_exhausted` means that none of them reaches the threshold.
     """
 
     scores: CosineByVersion
@@ -88,7 +87,7 @@ class MemoryRanking:
         self._filter = MemoryFilter()
 
     async def prepare(self) -> None:
-        """Match the words and the metadata condition, which needs no model."""
+        """Run the keyword search and metadata filter, which don't need the model."""
         if self._question.mode != "meaning" or self._question.where is not None:
             await asyncio.sleep(0)  # let the embedding start first
             await self._load_words()
@@ -125,7 +124,6 @@ class MemoryRanking:
     async def _read_best(
         self, candidates: Sequence[Candidate], page_size: int
     ) -> tuple[list[RankedMemory], set[TextVersion]]:
-        """Read candidates until there are enough hits. Return the hits and the rejected candidates."""
         hits: list[RankedMemory] = []
         refused: set[TextVersion] = set()
         for start in range(0, len(candidates), page_size):
@@ -148,7 +146,6 @@ class MemoryRanking:
         return [Candidate(name, 1 - rank / (2 * count), None) for rank, name in enumerate(names)], len(places) <= count
 
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
-        """Return the nearest memories, and whether the search is exhausted."""
         nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
 
         # A tie or a cosine just below 1 may conceal an exact match, so check the keywords.
@@ -161,7 +158,6 @@ class MemoryRanking:
         return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
 
     async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
-        """Return the best candidates, and whether the search is exhausted."""
         eligible = self._filter.eligible
         on_topic = self._filter.on_topic
         candidates, highest_left = await self._score_among(query, count, eligible)
@@ -190,7 +186,7 @@ class MemoryRanking:
     async def _score_among(
         self, query: Encoding | None, count: int, among: Mask | None
     ) -> tuple[list[Candidate], float | None]:
-        """Return the best candidates, and an upper bound for the other memories' scores, or None if there are none."""
+        """Score the best candidates. Also return an upper bound for the remaining memories, or None if none remain."""
         names, words_left = self._find_by_words(count, among)
         if query is None:
             return [Candidate(name, self._score_words(name), None) for name in names], words_left
@@ -210,7 +206,7 @@ class MemoryRanking:
         return candidates, share * meaning.farthest + (1 - share) * (words_left or 0.0)
 
     def _find_by_words(self, count: int, among: Mask | None) -> tuple[list[TextVersion], float | None]:
-        """Return the best keyword matches, and an upper bound on the other scores, or None if they don't matter."""
+        """Find the best keyword matches. Also return an upper bound for the rest, or None if they can be ignored."""
         scores = self._words.scores
         places = select_best(scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
         identical = [place for place in self._filter.identical if among is None or among[place]]
@@ -244,7 +240,7 @@ class MemoryRanking:
         return _Meaning(scores, similarities, farthest, is_exhausted)
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the candidates that reach the threshold and the least score, best first.
+        """Drop weak candidates and sort the rest, best first.
 
         A text that equals the query is promoted to the top.
         """
@@ -273,7 +269,7 @@ class MemoryRanking:
     async def _find_near(
         self, vector: Sequence[float], top: int, eligible: Mask | None
     ) -> tuple[CosineByVersion, bool]:
-        """Return about `top` of the nearest eligible memories, and whether no others reach the threshold."""
+        """Find roughly the `top` nearest eligible memories, and report whether the search is exhausted."""
         words = self._words
         candidate_ids = None
         if eligible is not None:
@@ -296,7 +292,6 @@ class MemoryRanking:
         return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
 
     def _round_up_identical(self, cosines: CosineByVersion) -> CosineByVersion:
-        """Round an exact match's cosine up to 1, even if its vector was computed at a different precision."""
         names = self._list_names(self._filter.identical)
         return cosines | {name: 1.0 for name in names if cosines.get(name, 0) >= LEAST_COSINE_ACROSS_PRECISIONS}
 

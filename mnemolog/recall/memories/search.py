@@ -7,8 +7,7 @@
 3. A strict search fails if the index is behind, unavailable or lost. Other searches fall back to keywords, and report
    how many memories are affected.
 
-The view's "changed" index orders an owner's memories by the log offset of their last change, so the vector index must
-reach `last_page[0][0] + 1`.
+The view's "changed" index is sorted by log offset, so its last entry tells us how far the vector index must get.
 """
 
 from __future__ import annotations
@@ -136,7 +135,7 @@ class HybridSearch:
     async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
         """Wait briefly for an owner's memories to be indexed, and return the progress.
 
-        The query's content does not matter.
+        Any query will do.
         """
         index = keys.index("changed", *scope)
         last_page = await self._store.page(partition, index, limit=1, newest_first=True)
@@ -150,9 +149,9 @@ class HybridSearch:
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding
     ) -> tuple[Encoding | None, int]:
-        """Return the query's encoding (None for a keyword search) and the number of unindexed memories.
+        """Wait for the index, and return the query's encoding and the number of memories still missing.
 
-        For a strict question, raises Unavailable if the index is unavailable or still behind after the wait.
+        Keyword searches have no encoding. Strict searches raise Unavailable if the index is down or still behind.
         """
         if question.mode == "words":
             return None, 0
@@ -180,10 +179,6 @@ class HybridSearch:
     async def _read_hits(
         self, partition: int, scope: Scope, question: SearchQuestion, candidates: Sequence[Candidate]
     ) -> list[RankedMemory]:
-        """Read the candidates' rows.
-
-        Keep the memories that are current, still have the matched text, and pass the filters.
-        """
         row_keys = [keys.memory(scope.tenant, candidate.name.id) for candidate in candidates]
         rows = await read_visible(self._store, partition, scope.tenant, row_keys)
 

@@ -57,7 +57,7 @@ class ContextLine(NamedTuple):
     headings: str = ""
     """The prefix of a shared memory that gives its location in the handbook."""
 
-    # A message's place
+    # The message's position in its conversation
     chat: Hashable = None
     """The agent and the conversation's name; None for a memory."""
     number: int = 0
@@ -77,7 +77,7 @@ class ContextLine(NamedTuple):
     """The ids of the later statements that may change this one."""
 
     def follows(self, other: ContextLine) -> bool:
-        """Return whether this message belongs to the same turn as `other`, or directly follows it if it has no turn."""
+        """Return whether this message follows `other`, based on its turn if it has one, or else on its number."""
         if self.chat is None or self.chat != other.chat or self is other:
             return False
         if self.question:
@@ -146,7 +146,6 @@ def measure_separators(separators: Iterable[str]) -> int:
 
 
 def _format_days(time: int, repeats: Repeats | None, zone: tzinfo | None) -> str:
-    """Format the dates of a line and its repeats. Use a count if there are many, or several on one day."""
     own_day = _format_day(time, zone)
     if repeats is None:
         return own_day

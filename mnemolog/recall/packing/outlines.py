@@ -24,7 +24,6 @@ _CUT = "…"
 _FENCE = "```"
 _READ_CHARACTERS = 100_000
 _LINE_BYTES = 6
-"""The overhead of each line, in equivalent bytes of text."""
 _LEAST_BYTES = 120
 """With less room than this, only the head of the best part is shown."""
 _BEST_PART_SHARE = 7 / 8
@@ -32,7 +31,7 @@ _BEST_PART_SHARE = 7 / 8
 
 
 def make_outline(text: str, query: str, most_bytes: int) -> str:
-    """Return an outline of a text, with the parts that best match the query in full. Cuts are marked.
+    """Shorten a text to an outline, keeping the parts that best match the query in full.
 
     Headings use up to half of the bytes, or less if the best part needs more, as code blocks often do.
     """
@@ -80,7 +79,6 @@ def _rank_parts(parts: Sequence[str], query: str) -> list[int]:
 
 
 def _choose_heads(parts: Sequence[str], room: int) -> list[str]:
-    """Return each part's head, or "" if it has none or does not fit. Bullets have the lowest priority."""
     heads = [""] * len(parts)
     for place in sorted(range(len(parts)), key=lambda place: parts[place].startswith(_BULLETS)):
         head = _shorten_to_head(parts[place])
@@ -143,7 +141,6 @@ def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int
 
 
 def _join_parts(parts: Sequence[str]) -> str:
-    """Join the parts, with one ellipsis for each run of empty ones."""
     lines: list[str] = []
     for part in parts:
         if part or not (lines and lines[-1].endswith(_CUT)):

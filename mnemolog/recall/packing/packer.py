@@ -20,13 +20,13 @@ from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tok
 
 _INCOMPLETE = " (incomplete: the rest did not fit)"
 _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
-"""The largest text that is never cut, and the smallest passage worth including."""
+"""Texts up to the first size are never cut. Passages below the second aren't worth including."""
 DATE_TOKENS = 11
 """The minimum token overhead of a line."""
 TOKEN_BYTES = 4
 """The bytes of a typical token, for rough estimates."""
 _MOST_TOKEN_CHARACTERS = 5
-"""Counting tokens is slow, so a text with more characters than this per available token is assumed not to fit."""
+"""Counting tokens is slow, so we assume that a text won't fit if it exceeds this many characters per token."""
 
 
 class Packer:
@@ -80,7 +80,7 @@ class Packer:
 
     def _add_if_new(self, unit: Unit, room: int, *, uncut: bool) -> None:
         """Add a unit or a passage from it, unless it does not fit or is already known."""
-        # A copy that follows its lead-in is deduplicated separately from other identical exchanges.
+        # Repeated exchanges are kept if they follow their lead-in (see `units`), so give them a separate key.
         first = unit[0]
         copy_id = first.id if self._lead_ins.get(first.id) in self.taken else None
         text_key = (copy_id, identify_text(unit))
@@ -128,7 +128,6 @@ class Packer:
         return known_text is not None and all(part.strip() in known_text for part in line.text.split("…"))
 
     def _measure_separator(self, unit: Unit) -> int:
-        """Return the tokens of the heading or the gap that a unit adds."""
         if unit[0].chat is None:
             return 0
         if (numbers := self._numbers.get(unit[0].chat)) is None:
@@ -136,9 +135,9 @@ class Packer:
         return GAP_TOKENS if numbers.isdisjoint((unit[0].number - 1, unit[-1].number + 1)) else 0
 
     def _fit(self, unit: Unit, room: int, *, uncut: bool) -> Unit | None:
-        """Fit a unit into `room` tokens, or return None. Short texts are never cut, as that could change their meaning.
+        """Shorten a unit to fit in `room` tokens, or return None if that isn't possible.
 
-        With `uncut`, no text is cut.
+        Short texts are never cut, because that could change their meaning. With `uncut`, nothing is cut.
         """
         line = unit[0]
         if uncut or len(line.text.encode()) <= _UNCUT_BYTES:
@@ -182,7 +181,6 @@ class Packer:
 
 
 def _list_given(unit: Unit) -> set[str]:
-    """Return the ids that a unit adds to an answer's `given`: those of its lines and their corrections."""
     return {line.id for line in unit} | {identifier for line in unit for identifier, _ in line.corrections}
 
 
@@ -192,7 +190,7 @@ def _convert_to_bytes(tokens: int, sample_bytes: int, sample_tokens: int) -> int
 
 
 def _complete_passage(passage: str, line: ContextLine, *, has_replies: bool) -> str:
-    """Add the context that a passage needs: its headings, or the question that the next line answers."""
+    """Make a passage understandable on its own by restoring its headings or its final question."""
     if line.speaker == SHARED_LABEL:
         return line.headings + passage + _INCOMPLETE
     if line.whole:

@@ -19,15 +19,15 @@ from mnemolog.recall.ranking.breadth import LEADERS
 from mnemolog.recall.weights import WEIGHTS
 
 _CUT_SHARED_SHARE = 0.25
-"""Shared memories are only cut to fit this share of the budget, not counting pins."""
+"""If a shared memory has to be cut, it must fit within this fraction of the budget, not counting pins."""
 _LEAST_SHARED_END, _MOST_SHARED_END = 0.5, 0.75
-"""The share of the budget that pins and whole shared memories may fill together."""
+"""Pins and uncut shared memories may use between a half and three quarters of the budget."""
 _WHOLE_SHARE, _RIVALLED_SHARE = 0.9, 0.65
-"""The maximum share of the remaining room for whole answers, and the minimum for the first of two."""
+"""Full answers may use up to 90% of the remaining space. If there are two, the first gets at least 65%."""
 
 
 class Offer(NamedTuple):
-    """The candidate units for a block, each list best first. `room` is `budget` minus the block's fixed text."""
+    """The candidates for each section, sorted best first. `room` is the budget minus the block's fixed text."""
 
     budget: int
     room: int
@@ -44,11 +44,11 @@ class Offer(NamedTuple):
     may_resume: bool
     """Whether the turn is short enough to be a continuation of the previous chat."""
     memory_items: int
-    """How many `given` entries pins and memories may use before messages are packed."""
+    """The maximum number of pins and memories to add before any messages."""
 
 
 def _pack_shared(packer: Packer, offer: Offer) -> None:
-    """Add shared memories, cutting them if needed. They only exceed half the budget if matches still fit."""
+    """Add shared memories, cutting them if needed. They only get over half the budget if the matches still fit."""
     if not offer.shared:
         return
     budget, room = offer.budget, offer.room
@@ -83,7 +83,10 @@ def _pack_memories(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_ending(packer: Packer, offer: Offer) -> None:
-    """For a turn such as "still broken", add the best matches and then the last chat's ending."""
+    """If the turn may continue the previous chat (e.g. "still broken"), include how that chat ended.
+
+    The best matches are added first.
+    """
     if offer.may_resume:
         packer.fill(offer.matches[:LEADERS], offer.room)
         end = min(packer.tokens + int(offer.budget * WEIGHTS.ending_share), offer.room)
@@ -99,7 +102,7 @@ def _pack_matches(packer: Packer, offer: Offer) -> None:
 
 
 def _pack_statements(packer: Packer, offer: Offer) -> None:
-    """Add the statements. Only short ones may displace a match, and those that also match are added as matches."""
+    """Add the user's statements about themselves. When space is tight, only short ones are included."""
     matches = _index_units(offer.matches)
     is_crowded = packer.tokens + sum(map(packer.estimate, offer.matches)) > offer.room
     for unit in offer.statements:
@@ -123,9 +126,9 @@ def _pack_recent(packer: Packer, offer: Offer) -> None:
 
 
 def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches: Mapping[str, Unit]) -> None:
-    """Add recent lines that are not packed yet, leaving half of `given` for the turn's lookups.
+    """Add recent messages, newest first. Half of the `given` limit is left for the model's own searches.
 
-    Lines that are also in `matches` use the passage that matches the query.
+    If a message also matches the query, we use the matching passage.
     """
     for unit in units:
         packer.fill([matches[line.id] for line in unit if line.id in matches], end)

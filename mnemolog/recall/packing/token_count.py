@@ -14,10 +14,10 @@ import re
 
 _ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
 _ENGLISH_CHARACTERS = 60
-"""English text has at least one of these words per this many characters. Other languages need more tokens."""
+"""We treat a text as English if these words occur at least this often. Other languages need more tokens."""
 
 _CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
-"""Keys, hashes and Base64: six or more characters with a digit before a letter ("9f86d081"), or 20 letters."""
+"""Matches strings that look like keys, hashes or Base64, such as "9f86d081"."""
 
 _OTHER_PIECES = r"| ?[A-Z]{1,2}|[0-9]{1,3}| ?[!-/:-@\[-`{-~]| (?![^\x00-\x7f])|[\x00-\x1f]"
 """The alternatives shared by the two patterns below.
@@ -26,11 +26,11 @@ In order: one or two capitals, up to three digits, a punctuation mark, a space u
 control character such as a line break.
 """
 _ENGLISH_PIECES = re.compile(rf"'(?:[stdm]|ll|re|ve)\b| ?[A-Z][a-z]{{1,5}}| [a-z]{{1,8}}|[a-z]{{1,4}}{_OTHER_PIECES}")
-"""Matches a contraction, or up to 6 letters from a capital, 8 after a space, or 4: `We|'ll| reconsid|er`."""
+"""Splits English text into roughly token-sized pieces, as in `We|'ll| reconsid|er`."""
 _FOREIGN_PIECES = re.compile(rf" ?[A-Za-z][a-z]{{1,2}}| ?[a-z]{_OTHER_PIECES}")
-"""Up to three letters, as tokenizers know fewer words of other languages: `Gut|en| Tag`."""
+"""Other languages are split into shorter pieces, because tokenizers know fewer of their words: `Gut|en| Tag`."""
 _CONSONANTS = re.compile("[bcdfgjklmnpqvwxz]{3}|[jqvz][b-df-hj-np-tv-xz]|[b-df-hk-mp-tv-xz][jqxz]")
-"""Runs such as "pkg", "zw" and "dj". They are rare in words that a tokenizer knows, so each adds a token."""
+"""Unusual consonant clusters such as "pkg" are rare in a tokenizer's vocabulary, so each costs an extra token."""
 
 _CODE_RATE = 0.8
 """Tokens per character for text that matches `_CODES`."""

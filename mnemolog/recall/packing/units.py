@@ -58,9 +58,9 @@ def _split_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
 
 
 def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
-    """Move each older duplicate of an exchange after its lead-in, the best earlier unit in its chat.
+    """Move each older duplicate of an exchange after the best earlier unit from the same chat.
 
-    Return the units, and a map from each copy's first id to its lead-in's first id.
+    Return the reordered units, and a dict that maps each duplicate's id to the id of that unit.
     """
     exchanges = sorted((unit for unit in units if len(unit) > 1), key=order_by_time)
     # Among identical exchanges, the newest overwrites the others.
@@ -78,7 +78,6 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
 
 
 def _find_lead_ins(units: Sequence[Unit], copies: Collection[Unit]) -> dict[str, str]:
-    """Map each copy's id to the id of its lead-in, if it has one."""
     questions = [unit[0] for unit in copies]
     lead_ins = {}
     for first, *_ in reversed(units):  # Visit the best unit last, so that it wins.

@@ -16,14 +16,14 @@ from mnemolog.recall.language.wording import (
 )
 
 _SPARE_WORDS = 4
-"""The maximum number of topic words, excluding numbers. "Any dentist appointments at 9?" has two."""
+"""A question about plans has at most this many topic words. "Any dentist appointments at 9?" has two."""
 _QUESTION_CHARACTERS = 200
 _YEARS = range(100, 9_900)
 """Outside these years, date arithmetic could overflow."""
 
 
 def find_asked_days(query: str, today: date) -> set[date]:
-    """Return the days whose plans a query asks about. For "What is the weather today?", there are none."""
+    """Return the days whose plans a query asks about. Questions like "What is the weather today?" don't count."""
     days: set[date] = set()
     sentences = split_sentences_keeping_dates(query) if today.year in _YEARS else []
     for sentence in (sentence for sentence in sentences if len(sentence) <= _QUESTION_CHARACTERS):
@@ -34,7 +34,6 @@ def find_asked_days(query: str, today: date) -> set[date]:
 
 
 def _choose_days(mentions: DayMentions, language: Language, today: date) -> set[date]:
-    """Return the days whose plans a sentence asks about, when read in this language."""
     words = split_words(mentions.rest)
     if sum(not word[0].isdigit() for word in find_subject(words, language)) > _SPARE_WORDS:
         return set()

@@ -42,7 +42,7 @@ class Gate(Enum):
 
 
 class Plan(NamedTuple):
-    """How one query is answered from one owner's messages."""
+    """Describes how to search an owner's messages for one query."""
 
     question: MessageQuestion
     topic: Topic
@@ -52,12 +52,12 @@ class Plan(NamedTuple):
     uses_chance: bool
     """Whether to compare matches with unrelated texts. This is off for coding projects, which have one subject."""
     must_beat_chat: bool
-    """Whether a match must be stronger than any in the running conversation, which the model still has."""
+    """If true, matches must be stronger than anything in the current conversation, which the model can already see."""
     drops_stray_secrets: bool
     forces_whole: bool
     """Whether to show the best message in full, regardless of its score or speaker."""
     is_inherited: bool
-    """Whether this search is for an earlier turn, from which a follow-up inherits a few hits."""
+    """Whether we are searching for an earlier turn, so that a follow-up can reuse its hits."""
 
     @property
     def judges_relevance(self) -> bool:

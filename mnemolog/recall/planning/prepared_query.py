@@ -1,4 +1,4 @@
-"""The part of a message search that is computed from the question, before any message vector is read."""
+"""Precompute everything for a message search that doesn't depend on the message vectors."""
 
 from __future__ import annotations
 
@@ -20,14 +20,12 @@ from mnemolog.recall.weights import WEIGHTS
 
 
 class PreparedQuery(NamedTuple):
-    """A question with its per-message scores and masks. Without an encoding, only keywords are used."""
+    """A search plan with its keyword scores and masks. If `encoding` is None, only keywords are used."""
 
     plan: Plan
     encoding: Encoding | None
     weighted: WeightedQuery | None
-    """The query's vectors, with more weight on its rare words."""
     words: Scores
-    """Each message's keyword score."""
     wanted: Mask
     """The messages in the requested conversation and time range that the caller does not already have."""
     in_period: Mask
@@ -35,7 +33,7 @@ class PreparedQuery(NamedTuple):
 
     @property
     def readable(self) -> float:
-        """The share of the query that the model can read, which scales the weight of meaning."""
+        """The fraction of the query that the model understands. The semantic score is weighted by it."""
         return max(self.encoding.readable, WEIGHTS.least_readable) if self.encoding else 0.0
 
     @property

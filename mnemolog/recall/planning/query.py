@@ -18,7 +18,7 @@ _MOST_TOKENS = 32
 
 
 class WeightedQuery(NamedTuple):
-    """A query's vector, and the vectors of its most informative tokens, each scaled to its weight."""
+    """A query vector, along with the weighted vectors of its most informative tokens."""
 
     vector: Sequence[float]
     tokens: NDArray[np.float32] | None = None

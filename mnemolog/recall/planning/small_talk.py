@@ -23,9 +23,9 @@ CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
 
 
 def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
-    """Add the small talk level to a turn's encoding. This only works with built-in models."""
+    """Record in a turn's encoding how much it resembles small talk. Only built-in models are supported."""
     scale = find_traits(model).small_talk
-    # Skip requests, because "Who am I?" is as close to the greetings as many real greetings are.
+    # Skip requests, because questions like "Who am I?" embed very close to greetings.
     if scale is None or is_request(text):
         return encoding
     centres = load_centres(shorten_model_name(model))

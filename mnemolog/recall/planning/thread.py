@@ -1,7 +1,7 @@
-"""Find the earlier turns that a turn may continue, based on its position rather than its wording.
+"""Find the earlier turns that a follow-up depends on.
 
-"Evening is good" does not mention the menu being planned. A turn that is short or answers the assistant's question
-therefore inherits a few hits from the original request, and from all turns since then combined.
+"Evening is good" doesn't mention the menu being planned. If a turn is short or answers the assistant's question, we
+therefore add a few hits for the original request, and for the whole thread since then.
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ from mnemolog.recall.language.wording import is_small_talk
 from mnemolog.recall.weights import WEIGHTS
 
 PAUSE_MICROSECONDS = DAY // 8
-"""A longer pause ends a sitting, which is a continuous stretch of a conversation."""
+"""A pause longer than this splits a conversation into separate sittings."""
 _SHORT_TURN_BYTES = 60
 _MOST_TURNS = 4
 _TURN_CHARACTERS = 600
-"""How much of an earlier turn is searched."""
 
 
 class Turn(NamedTuple):
@@ -62,7 +61,7 @@ def may_resume(turn: str) -> bool:
 
 
 def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
-    """Choose the few hits that a turn inherits from an earlier turn's search. Questions keep their short replies.
+    """Choose which hits from an earlier turn's search to carry over. Questions keep their short replies.
 
     Prefer the user's statements, starting with the best from each conversation. The top hits overall are mostly similar
     requests, but a follow-up needs the facts and preferences that still apply.

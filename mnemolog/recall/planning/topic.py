@@ -38,7 +38,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Topic(NamedTuple):
-    """The periods mentioned in a query, and whether they determine which messages are recalled."""
+    """What a query is about. If `selects` is true, its periods filter the messages instead of just boosting them."""
 
     periods: Sequence[Period] = ()
     selects: bool = False
@@ -68,7 +68,7 @@ class _Wording(NamedTuple):
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     """Return a question's topic.
 
-    A threshold asks for similar texts only, so it disables plans, overviews and the detection of requests for earlier
+    If the caller sets a threshold, they only want similar texts, so we don't look for plans, overviews or earlier
     answers.
     """
     if question.is_greeting:
@@ -79,7 +79,7 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     if question.whole == "always":
         return topic._replace(wants_answer=True)
 
-    # Later in a sparing conversation, "What did we decide?" refers to history that the model already has.
+    # Coding agents keep their history, so mid-chat they can answer "What did we decide?" without an overview.
     may_be_overview = question.for_prompt and question.threshold is None and not topic.periods
     if may_be_overview and asks_for_overview(text, about_talk=question.sparing != "later"):
         return Topic(is_overview=True)
@@ -140,7 +140,6 @@ def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> 
 
 
 def _read_wording(words: Words, rest: Words, languages: Sequence[Language]) -> _Wording:
-    """Analyse `rest`, the query without its times, in the language that recognises the most words."""
     language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
     return _Wording(rest, language, load_vocabulary(language).talking.occur_in(words))
 
@@ -151,7 +150,6 @@ def _looks_back(wording: _Wording, mentions: TimeMentions) -> bool:
 
 
 def _names_subject(wording: _Wording, speakers: Iterable[str]) -> bool:
-    """Return whether a query has a subject besides its times."""
     vocabulary = load_vocabulary(wording.language)
     runs = [run for part in vocabulary.since.split(wording.words) for run in vocabulary.between.split(part)]
     subject = {word for run in runs for word in find_subject(run, wording.language)}
@@ -172,7 +170,6 @@ def _extend_periods(periods: list[Period], wording: _Wording, now: int) -> list[
 
 
 def _name_days(periods: Sequence[Period], languages: Sequence[Language], zone: tzinfo | None) -> list[DayName]:
-    """Return the words for the first day of each period."""
     starts = [_EPOCH + timedelta(microseconds=period.start) for period in periods]
     return [name_day(start.astimezone(zone).date(), languages) for start in starts]
 
@@ -194,7 +191,7 @@ def _list_years(times: NDArray[np.int64], now: datetime) -> range:
 
 
 def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
-    """Return the latest period that has started, preferring one that contains messages."""
+    """Choose a year for a date that has none. Prefer the latest one that has started and contains messages."""
     return max(periods, key=lambda period: (period.start <= now, flag_periods(times, [period]).any(), period.start))
 
 
@@ -216,7 +213,6 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
 
 
 def _find_sitting(times: NDArray[np.int64]) -> Period:
-    """Return the period from the last long pause to the last of these timestamps."""
     ordered = np.sort(times)
     pauses = np.flatnonzero(np.diff(ordered) > PAUSE_MICROSECONDS)
     return Period(int(ordered[pauses[-1] + 1 if len(pauses) else 0]), int(ordered[-1]) + 1)

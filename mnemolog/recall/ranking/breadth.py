@@ -1,4 +1,4 @@
-"""Stop one sitting from dominating the results for a period, or for a subject with a long history.
+"""Diversify the results, so that they don't all come from one sitting.
 
 Here, a *sitting* is one conversation on one day (UTC). Score arrays have one entry per message, and -inf excludes a
 message. These functions never modify their input.
@@ -15,11 +15,11 @@ from mnemolog.recall.ranking.selection import number_copies
 from mnemolog.recall.weights import WEIGHTS
 
 LEADERS = 3
-"""How many of the best hits stay ahead of a promoted message."""
+"""The number of top hits that a promoted message can never overtake."""
 
 
 def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) -> Scores:
-    """Subtract `penalty` from a score each time its rank within the sitting doubles."""
+    """Penalise messages from the same sitting. The penalty is applied again each time a message's rank doubles."""
     places = np.flatnonzero(np.isfinite(scores))
     sittings = table.time[places] // DAY * len(table.conversations) + table.conversation[places]
     # Each message's rank in its sitting, 0 for the best. The double `argsort` turns scores into ordered integers.
@@ -31,7 +31,7 @@ def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) ->
 
 
 def flag_clear(table: MessageTable, scores: Scores, words: Scores, strength: Scores) -> Mask:
-    """Flag the user messages whose keyword score and strength are both close to the best.
+    """Flag the user messages that are clear matches, with both keyword score and strength near the best.
 
     `words` contains the keyword scores, and `strength` is the relevance used by gates (`selection.Reasons`).
     """
@@ -57,14 +57,14 @@ def promote_dated(scores: Scores, is_dated: Mask) -> Scores:
 
 
 def admit_behind_leaders(scores: Scores, places: Places, own_scores: Scores) -> Scores:
-    """Restore the scores of excluded messages, and rank them no lower than just behind the third hit."""
+    """Add excluded messages back, ranking them no lower than just behind the top three."""
     admitted = scores.copy()
     admitted[places] = np.maximum(scores[places], own_scores[places])
     return _put_behind_leaders(admitted, places)
 
 
 def _put_behind_leaders(scores: Scores, places: Places) -> Scores:
-    """Raise the scores at `places` to just below the last leader's. With too few hits, nothing changes."""
+    """Raise the given scores to just below the top hits. Does nothing if there are too few hits."""
     promoted = scores.copy()
     leaders = select_top(scores, LEADERS)
     if len(leaders) == LEADERS:

@@ -15,7 +15,7 @@ from mnemolog.projections.words.scoring import Scores
 from mnemolog.recall.weights import WEIGHTS
 
 _LEAD_STEP = 4.0
-"""The score gap between whole answers. It is larger than any `WEIGHTS.cost` penalty."""
+"""The score gap between answers that are shown in full. It must exceed any `WEIGHTS.cost` penalty."""
 
 
 def find_partners(table: MessageTable) -> Places:
@@ -29,7 +29,7 @@ def find_partners(table: MessageTable) -> Places:
 
 
 def promote_answers(scores: Scores, partners: Places, among: Mask) -> tuple[Scores, list[int]]:
-    """Put the best answers first, each before its request. Return the new scores, and the answers to show whole."""
+    """Move the best answers and their requests to the top. Return the new scores and the answers to show in full."""
     answers = select_top(np.where(among, scores, -np.inf), WEIGHTS.whole_answers)
     # The best answer may be a short reply that was merged into its request.
     best = scores[among | among[partners]].max(initial=-np.inf)

@@ -37,8 +37,8 @@ from mnemolog.recall.weights import WEIGHTS
 class Choice(NamedTuple):
     """The best messages and their scores. Only the first `most` may be shown.
 
-    `attached` maps each message to those shown with it, such as short replies. `strongest` lists the most relevant
-    messages, and its first entry determines `most`. `whole` lists the messages to show in full.
+    `attached` maps each message to others that are shown with it, such as short replies. `strongest` lists the most
+    relevant messages, the first of which sets the limit. `whole` lists the messages to show in full.
     """
 
     scores: dict[int, float]
@@ -163,7 +163,10 @@ def _find_on_subject(ranking: Ranking) -> Mask:
 
 
 def _score_admitted(ranking: Ranking, allowed: Mask, on_subject: Mask) -> Scores:
-    """Score the admitted messages. Log entries score almost the same, so boost those from a requested date."""
+    """Score the admitted messages.
+
+    Entries in a log all score about the same, so we boost those from a requested date.
+    """
     topic = ranking.query.plan.topic
     scores = np.where(allowed, ranking.scores, -np.inf)
     if topic.selects or not topic.periods:

@@ -23,11 +23,11 @@ from mnemolog.recall.planning.topic import flag_periods
 
 _BEST_HITS = 4
 _COPIES_OF_BEST, _COPIES_OF_OTHERS = 500, 60
-"""The total copies to read for the best hits and for the rest, in addition to each hit's oldest copy."""
+"""How many copies we read in total for the top hits and for the others. The oldest copy is always read."""
 
 
 class RepeatFinder:
-    """Finds copies of a search's hits among the `showable` messages. The table must not grow."""
+    """Finds out when each hit was repeated. The table must not grow while this is in use."""
 
     def __init__(self, table: MessageTable, showable: Mask, periods: Sequence[Period]) -> None:
         self._table = table
@@ -60,14 +60,13 @@ class RepeatFinder:
         return [hit._replace(repeats=repeats.get(place)) for hit, place in zip(hits, hit_places, strict=True)]
 
     def _find_copies(self, places: Sequence[int]) -> tuple[dict[int, Places], dict[int, list[int]]]:
-        """Return the copies of each message that has any, oldest first, and the short replies of each question."""
+        """Find the copies of each message, oldest first. Also return the short replies to each question."""
         table = self._table
         counts = np.bincount(table.text_number[self._showable], minlength=len(self._showable))
         repeated = [place for place in places if counts[table.text_number[place]] > 1]
         if not repeated:
             return {}, {}
 
-        # The messages with one of these texts, oldest first.
         candidates = np.flatnonzero(self._showable & flag_among(table.text_number, table.text_number[repeated]))
         candidates = candidates[np.argsort(table.time[candidates], kind="stable")]
 
@@ -95,7 +94,6 @@ class RepeatFinder:
 
 
 def _limit_copies(copies: Mapping[int, Places], places: Sequence[int], room: int) -> dict[int, list[int]]:
-    """Return each message's oldest copy, plus as many of its newest copies as `room` allows."""
     limited = {}
     for place in filter(copies.__contains__, places):
         oldest, *others = copies[place].tolist()

@@ -29,7 +29,7 @@ class Reasons(NamedTuple):
     reason: Scores
     """The cosine plus a bonus for the fraction of query words that match."""
     strength: Scores
-    """The reason, with the cosine relative to the owner's mean, which can be high for German or a single project.
+    """Like `reason`, but relative to the owner's mean cosine, which can be high for German or for a single project.
 
     For turns that resemble small talk, the small talk level is used instead if it is higher.
     """
@@ -66,7 +66,7 @@ def weigh_reasons(
 
     counted = cosines.plain[embedded & ~is_repeat]
     counted = np.where(counted == NOT_COMPARED, cosines.hidden_mean, counted)
-    # Count matches as unrelated texts in the mean, so that messages on the same subject don't weaken each other.
+    # Treat matches as unrelated when computing the mean, so that messages on one subject don't weaken each other.
     mean = np.where(counted < chance.level, counted, chance.usual).sum() / (len(counted) + WEIGHTS.unseen_texts)
 
     by_words = WEIGHTS.coverage * coverage
@@ -84,12 +84,12 @@ def weigh_reasons(
 
 
 def count_places(strength: float, bar: float = WEIGHTS.least_reason) -> int:
-    """Return how many messages to include: one when `strength` reaches `bar`, and exponentially more above it."""
+    """Return how many messages to include. This is 1 when `strength` reaches `bar`, and grows exponentially."""
     return int(2 ** min((strength - bar) / WEIGHTS.doubling, _MOST_DOUBLINGS)) if strength >= bar else 0
 
 
 def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
-    """Return each candidate's rank among the copies of its text. Rank 0 represents the others.
+    """Rank the copies of each text. The copy with rank 0 is the one that we keep.
 
     Copies are ranked by highest `preference`, and then by latest position.
     """

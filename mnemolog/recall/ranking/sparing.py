@@ -16,18 +16,18 @@ from mnemolog.recall.planning.plan import Plan
 from mnemolog.recall.weights import WEIGHTS
 
 _ROUTINE_CONVERSATIONS = 3
-"""A match strength that occurs in this many conversations is considered routine."""
+"""A match is routine if this many conversations contain an equally strong one."""
 
 
 class Standard(NamedTuple):
-    """The eligible messages, and the minimum strength for a message to be shown on its own."""
+    """The messages that may be shown, and the minimum strength that they need to count as a match."""
 
     showable: Mask
     bar: float
 
 
 def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mask, recent: Mask) -> Standard:
-    """Return the relevance standard for a prompt. `recent` flags the messages of the running conversation."""
+    """Decide how strong a match must be for this prompt. `recent` flags the current conversation's messages."""
     bar = WEIGHTS.least_reason
     if plan.must_beat_chat:
         in_view = recent & ~np.isin(table.number, plan.question.withdrawn_numbers)
@@ -41,7 +41,7 @@ def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mas
 
 
 def _measure_routine(table: MessageTable, strength: Scores, counted: Mask) -> float:
-    """Return the highest strength that is reached in enough conversations to be routine."""
+    """Return the match strength that is routine for this query."""
     best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
     np.maximum.at(best, table.conversation[counted], strength[counted])
     return float(np.sort(best)[-_ROUTINE_CONVERSATIONS])

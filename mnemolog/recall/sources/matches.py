@@ -56,7 +56,6 @@ async def _read_best(reader: HitReader, ranking: Ranking, among: Mask) -> list[R
 
 
 def _score_hits(choice: Choice, limit: int) -> dict[int, float]:
-    """Return the scores of the messages to show, by position. Attached messages follow their parent."""
     scores = {}
     for best, score in islice(choice.scores.items(), min(limit, choice.most)):
         for place in (best, *choice.attached.get(best, ())):
@@ -65,7 +64,6 @@ def _score_hits(choice: Choice, limit: int) -> dict[int, float]:
 
 
 def _list_unread_copies(ranking: Ranking, places: list[int], rows: Rows) -> list[int]:
-    """Return the other messages with the same texts as these, newest first."""
     texts = ranking.table.text_number
     copies = np.flatnonzero(np.isin(texts, texts[places]) & ranking.query.wanted)[::-1]
     return [place for place in copies.tolist() if place not in rows]

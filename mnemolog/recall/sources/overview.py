@@ -26,7 +26,6 @@ from mnemolog.recall.weights import WEIGHTS
 _READ_MESSAGES = 1_000
 
 Unit = list[int]
-"""The position of a message, or the positions of a question and its short replies."""
 
 
 def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
@@ -46,7 +45,7 @@ def _list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
 
 
 async def collect_overview(history: History, among: Mask, limit: int) -> list[RankedMessage]:
-    """Return the user's newest `limit` messages or exchanges that may be shown, without copies and small talk."""
+    """Return the user's most recent messages, skipping duplicates, small talk and hidden messages."""
     units = _list_own_messages(history.table, among)
 
     # Key units by speaker and text to keep only the newest copy. Read extra units, because some are dropped.
@@ -66,7 +65,6 @@ async def collect_overview(history: History, among: Mask, limit: int) -> list[Ra
 
 
 def _list_hits(units: Sequence[Sequence[MessageRow]]) -> list[RankedMessage]:
-    """Return the units' messages with decreasing scores, skipping units that contain a credential."""
     hits = []
     for rank, rows in enumerate(units):
         if not any(has_credential(row["content"]) for row in rows):

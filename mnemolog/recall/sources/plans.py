@@ -66,7 +66,6 @@ def list_plan_candidates(
 
 @cache
 def _list_day_terms(weekday: int) -> Codes:
-    """Return the terms that can refer to this weekday in any supported language."""
     lists = [f"{language.coming_words} {language.weekdays.split()[weekday]}" for language in LANGUAGES]
     return terms([" ".join(lists).replace("/", " ")], asked=True, whole=True)
 
@@ -94,7 +93,7 @@ def _is_farewell(sentence: str, rest: str) -> bool:
 
 
 async def add_plans(history: History, among: Mask, plan: Plan, hits: list[RankedMessage]) -> list[RankedMessage]:
-    """Return the user's plans for the days that a query asks about, followed by the other hits."""
+    """Add the user's plans for the requested days ahead of the other hits."""
     places = list_plan_candidates(history.table, among, plan.topic.plan_days, plan.question)
     if not places:
         return hits

@@ -5,7 +5,7 @@
    data.
 3. Secrets are excluded. Long messages are checked in full, and then shortened to their beginning and end.
 
-The service removes anything that could reveal hidden text (`service.recall.recent_filter`).
+The service later filters out anything that could reveal hidden text (see `service.recall.recent_filter`).
 """
 
 from __future__ import annotations
@@ -86,7 +86,6 @@ def _list_ending(history: History, newest: Sequence[int], question: MessageQuest
 
 
 async def _read_harmless(history: History, places: Sequence[int]) -> dict[int, MessageRow]:
-    """Return the rows of the messages that are neither hidden nor secret."""
     secrets = await history.find_secrets(places)
     rows = await history.reader.read(places)
     return {place: row for place, row in rows.items() if row and place not in secrets}

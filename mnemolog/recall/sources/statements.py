@@ -43,9 +43,9 @@ from mnemolog.recall.weights import WEIGHTS
 _ROUNDS = 5
 """The maximum number of selection rounds. Another round runs if a chosen statement cannot be shown."""
 _RESERVES = 1.25
-"""In a crowded context, offer more statements than the reserve holds, because some are already matches."""
+"""When space is tight, we select extra statements, because some of them are already included as matches."""
 _BEST_MESSAGES, _NEWEST_MESSAGES = 96, 32
-"""The number of candidates in a long history: the best for each of two directions, and the newest."""
+"""In a long history, the candidates are the best matches for each search vector, plus the newest messages."""
 _ALL_UP_TO_MESSAGES = 250
 """If the user has no more messages than this, all are candidates."""
 
@@ -71,7 +71,6 @@ async def rank_statements(
 
 
 async def _find_statements(history: History, among: Mask, calibration: Calibration, encoding: Encoding) -> Places:
-    """Return the messages of the open table that seem to be statements, oldest first. Raises Unavailable."""
     table, probes = history.table, history.probes
     places = np.flatnonzero(among & table.embedded & ~table.by_assistant)
     if len(places) > _ALL_UP_TO_MESSAGES:
@@ -96,7 +95,7 @@ def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
 
 
 class StatementRanking:
-    """Selects the statements for one turn. A statement's *number* is its index in `places`."""
+    """Selects the statements for one turn. Statements are numbered by their index in `places`."""
 
     def __init__(self, history: History, places: Places, turn: Matrix, cosines: Scores, count: int) -> None:
         """Choose the `count` best statements from `places`, a list of table positions with the oldest first.
@@ -108,7 +107,6 @@ class StatementRanking:
         self._places = places
         self._count = count
         self._is_left = np.ones(len(places), bool)
-        """Whether each statement is still eligible."""
         self._shown: dict[int, list[MessageRow]] = {}
         """The rows to show for each statement that was read, including its question if needed."""
 
@@ -129,10 +127,10 @@ class StatementRanking:
         return self._history.add_questions(self._places[numbers].tolist())
 
     async def collect(self, matches: Sequence[RankedMessage], budget: int) -> list[RankedMessage]:
-        """Return the best statements that may be shown, each after the later ones that may change it.
+        """Return the best statements. Each is preceded by any later statements that may supersede it.
 
-        If `matches` fills the `budget`, only statements that could fit the reserve are checked. A budget of 0 means
-        unknown.
+        If the matches already fill the `budget`, we only check statements that could fit in the reserved space. Pass 0
+        if the budget is unknown.
         """
         is_crowded = budget > 0 and not may_leave_room(matches, budget)
         for attempt in range(_ROUNDS):
@@ -161,12 +159,11 @@ class StatementRanking:
         return list(hits.values())
 
     def _choose(self) -> None:
-        """Rank the statements that are left, and group each of the best with the later ones that may change it."""
         self._ranked = self._rank()
         self._groups = self._group_with_changes(np.array(self._ranked[: self._count], np.intp))
 
     def _select_short(self, tokens: float) -> list[list[int]]:
-        """Return the best groups that may be short enough to displace a match, up to `tokens` in total."""
+        """Select the groups that may be short enough to displace a match, up to a total of `tokens`."""
         groups = []
         for group in self._groups:
             # A group is newest first, so its last member is the statement that was chosen.
@@ -184,7 +181,7 @@ class StatementRanking:
         return list(numbers[select_top(self._scores[numbers], len(numbers))].tolist())
 
     def _group_with_changes(self, best: Places) -> list[list[int]]:
-        """Group each statement with its clearest later change and its newest possible change, newest first."""
+        """Group each statement with later ones that may supersede it: the clearest change and the newest one."""
         # These arrays have one row per entry in `best`, and one column per statement.
         numbers = np.arange(len(self._places))
         is_later_alike = (numbers > best[:, None]) & (self._main_kinds == self._main_kinds[best, None]) & self._is_left
@@ -203,7 +200,6 @@ class StatementRanking:
         return [sorted(set(group), reverse=True) for group in groups]
 
     async def _read(self, numbers: list[int]) -> None:
-        """Read the rows of statements, and leave out those that may not be shown."""
         history = self._history
         places = {number: int(self._places[number]) for number in numbers if number not in self._shown}
         rows = await history.reader.read(history.add_questions(list(places.values())))
@@ -225,7 +221,7 @@ class StatementRanking:
                 self._is_left[number] = bool(self._shown[number])
 
     def _add_question(self, number: int, statement: MessageRow, rows: Rows) -> list[MessageRow]:
-        """Return a statement, preceded by its question if needed. Return nothing if that question cannot be shown."""
+        """Add a statement's question if it needs one. If that question can't be shown, drop the statement."""
         previous = self._history.find_question(self._places[number])
         if self._in_first_person[number] or previous == NONE or not self._table.asks[previous]:
             return [statement]

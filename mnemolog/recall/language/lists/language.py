@@ -23,7 +23,7 @@ class Language:
     fillers: str
     """Filler words that can appear in small talk and carry no topic."""
     function_words: str
-    """Other words that carry no topic, but turn small talk into a request."""
+    """Function words, which carry no topic but are not small talk either."""
     first_person: str
     """First-person words, such as "I" and "my"."""
     talking: str
@@ -48,7 +48,7 @@ class Language:
     coming: dict[str, str]
     """A pattern for each kind of future day in `days.py`, tried in order."""
     coming_words: str
-    """Index keywords for finding texts that may match `coming`, apart from weekdays and day numbers."""
+    """Keywords for finding texts that may match `coming` in the index. Weekdays and numbers are added separately."""
 
     # These patterns are matched against text without punctuation. Words are separated by spaces if `spaced` is true.
     recalling: str
@@ -62,8 +62,11 @@ class Language:
     about_own_fact: str = ""
     """A pattern for a whole question such as "Where do I live?", which asks for a fact without stating one."""
     about_answer: str = ""
-    """A pattern for "What did you recommend?". It sees one sentence per line, and questions end with " ?"."""
+    """Matches questions such as "What did you recommend?".
+
+    The input has one sentence per line, with " ?" for questions.
+    """
     asking_again: str = ""
     """Extra words to ignore in questions about an earlier answer."""
     requests: str = ""
-    """A pattern for questions and requests, in a language that marks them by words rather than by a question mark."""
+    """Matches questions and requests in languages that don't rely on question marks."""
