@@ -52,7 +52,7 @@ hooks for internal agents such as its reviewer, so put their rules in
 
 
 def add_rules(parser: argparse.ArgumentParser) -> None:
-    """Add the options of `mnemolog hooks rules`. They match the hooks' options, and so select the same memory."""
+    """Add the options of `mnemolog hooks rules`, which select a memory the same way as the hooks do."""
     parser.add_argument("--drop", metavar="WORDS", help="drop the one rule that contains these words")
     add_hook_options(parser)
     add_epilog(parser, _EPILOG)
@@ -97,7 +97,7 @@ def _adopt_installed_options(options: argparse.Namespace) -> None:
 
 
 def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
-    """Yield each file whose hooks run in this folder, with their `_MEMORY_OPTIONS`.
+    """Yield the settings files with hooks that apply in this folder, and the options that each one uses.
 
     Raises MnemologError if a project's hooks name a server.
     """

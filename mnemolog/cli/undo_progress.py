@@ -1,7 +1,7 @@
 """Show the progress of an undo.
 
-A single request reports no progress, so the undo of a shared memory is applied in parts, each covering a period of its
-answers. All parts have the same id, and a retry skips finished work.
+A single request can't report progress, so we undo a shared memory in parts, each covering the answers from one period.
+All parts share one id, and a retry skips finished work.
 
 An *echo* is an answer that repeats what is undone. A *reversal* (`of`) is the undo of an undo.
 """
@@ -50,7 +50,7 @@ def apply_with_progress(
 
 
 def _list_answer_times(plan: Undone, until: str | None) -> list[datetime]:
-    """Return when the plan's answers were stored. An echo of an echo may lie beyond the period, and is left out."""
+    """Return the times of the plan's answers up to `until`. Indirect echoes may be later than that."""
     return [
         answer.created for answer in plan.answers if until is None or answer.created <= datetime.fromisoformat(until)
     ]

@@ -1,7 +1,7 @@
-"""The settings for sharing and retention, which are not in the log and so do not move with it.
+"""Carry the sharing and retention settings through an export, since they are not part of the log.
 
-An export lists them, so that its import can report differences. They have their own file, because earlier releases
-reject a manifest with an unknown field.
+The import uses them to report differences. They are stored in a separate file, because earlier releases reject unknown
+fields in the manifest.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ _FILE = "source-settings.json"
 
 
 def write_source_settings(export: Path, settings: Settings) -> list[str]:
-    """Write the settings into an export, and return the non-default ones as variables."""
+    """Save the settings in an export, and return those that differ from the defaults as environment variables."""
     values = {name: getattr(settings, name) for name in sorted(OF_FOLDER)}
     (export / _FILE).write_bytes(json.dumps(values, indent=2).encode() + b"\n")
     return _list_differences(values, Settings())
 
 
 def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
-    """Return the source's settings that the target lacks, as variables, or None if the export has none.
+    """Return the exported settings that differ in the target, or None if the export has no settings.
 
     Raises Malformed.
     """

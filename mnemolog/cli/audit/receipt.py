@@ -1,4 +1,4 @@
-"""`mnemolog audit prove-erasure`: search all stores for the data that was erased from a stream, and sign the result."""
+"""`mnemolog audit prove-erasure`: check that erased data is gone from every store, and sign the result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Print a user's past state as a readable table: when, where, who and what.
+"""Print a user's past data as a readable table.
 
 Stored text is confined to the last column, so it cannot be mistaken for another entry.
 """
@@ -59,7 +59,6 @@ def _get_sort_time(row: PastRow) -> int:
 def _list_lines(
     rows: Sequence[PastRow], session_names: Mapping[str, str], as_of: int, *, has_several_agents: bool
 ) -> Iterator[_Line]:
-    """Yield the lines of these entries."""
     for row in map(PastRow.to_json, rows):
         if row["kind"] == "memory":
             yield from _lay_out(row, _name_memory(row, as_of), [(row["agent"], row["content"])])
@@ -83,7 +82,6 @@ def _name_event(session: str, sequence: int | str, session_names: Mapping[str, s
 
 
 def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> Iterator[_Line]:
-    """Yield an entry's lines: each speaker with their text, and then the entry's other dates and its state."""
     lines = [
         _Line(speaker="" if number else speaker, text=_SPACE.sub(" ", line))
         for speaker, text in utterances
@@ -103,7 +101,7 @@ def _lay_out(row: Json, place: str, utterances: Sequence[tuple[str, str]]) -> It
 
 
 def _find_own_time(row: Json) -> str:
-    """Return when an entry was said, became known or occurred. For a backfill, that is before it was stored."""
+    """Return an entry's original time, which for backfilled entries is earlier than when it was stored."""
     backfilled = row.get("said", row.get("known"))
     return str(row.get("occurred", row["created"])) if backfilled is None else to_text(backfilled)
 
@@ -115,7 +113,6 @@ def _name_memory(row: Json, as_of: int) -> str:
 
 
 def _list_utterances(message: Json) -> list[tuple[str, str]]:
-    """Return a message's words and its tool calls, each with its speaker."""
     if is_renaming(message):
         return [("new title", message["title"])]
 

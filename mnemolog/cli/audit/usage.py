@@ -53,12 +53,11 @@ def _parse_query(options: argparse.Namespace) -> UsageQuery:
     if options.limit < 1:
         message = f"--limit must be 1 or more, not {options.limit}"
         raise BadConfiguration(message)
-    # The model's upper limit protects a server. The operator may ask for more, so this copy is not validated.
+    # Bypass validation, because the upper limit only exists to protect servers.
     return query.model_copy(update={"limit": options.limit})
 
 
 def _parse_period_end(options: argparse.Namespace) -> int | None:
-    """Return the end of the period in µs, exclusive."""
     if options.until is not None:
         return instant("--until", options.until, until=True) + 1
     return None if options.before is None else instant("--before", options.before)

@@ -44,7 +44,7 @@ def _tell_on_folder() -> None:
 
 
 def _tell_on_server(url: str, data: Path) -> None:
-    """Run the walkthrough without the kill and the raw log, since the server has other users."""
+    """Run the demo on an existing server. We skip the crash and the raw log, since the server has other users."""
     tenant = DemoTenant(url, data)
     with ExitStack() as cleanup:
         # Callbacks run in reverse order, and the erasure needs a token.

@@ -1,4 +1,4 @@
-"""The steps of the demo, which are the same on a folder and on Kafka. Every printed result comes from the server."""
+"""The steps of the demo. They work the same on a folder and on Kafka, and print real results from the server."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ _Found = TypeVar("_Found")
 
 
 class Story:
-    """Two agents, `shop` and `crm`, publish events about one user, and `memory` reads the result.
+    """The demo scenario, in which two agents publish events about one user.
 
-    `options` tell the command line where the log is. Every step raises MnemologError if it fails.
+    `options` are the command-line options that locate the log. Each step raises MnemologError if it fails.
     """
 
     def __init__(self, memory: Memory, shop: Publisher, crm: Publisher, *options: str) -> None:
@@ -47,7 +47,7 @@ class Story:
         print_heading(f"{next(self._numbers)}. {title}")
 
     def show_pipeline(self) -> Landed:
-        """Show a published turn, its numbers, a conflict and recall. Return the first fact of the user's address."""
+        """Demonstrate publishing, conflicts and recall. Return the fact that first stored the user's address."""
         home = self._publish_turn()
         self._show_numbers()
         self._show_conflict(home)

@@ -1,1 +1,1 @@
-"""How the operator's commands reach the data, in a folder or on Kafka."""
+"""Data access for operator commands, in embedded mode or on Kafka."""

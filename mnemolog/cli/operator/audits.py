@@ -1,6 +1,6 @@
-"""Run the audit's use cases in the command's own process.
+"""Run audits in the command's own process.
 
-They read the log directly, so they need no folder holder, and on Kafka no gateway or Redis views.
+Audits read the log directly, so they don't need a running server, gateway or Redis.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def open_audit(
     """
     recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
     target = deployment(settings)
-    absent = NoIndex()  # rejects every call, so it also stands in for the ports that these use cases do not need
+    absent = NoIndex()  # rejects every call, so it can stand in for any port that audits don't use
 
     async def ready() -> Mapping[str, str]:
         return {}

@@ -1,7 +1,7 @@
-"""How the operator's commands reach the data: they call use cases by name, on either runtime.
+"""Let operator commands call the service's use cases on either runtime.
 
-On a folder a command connects as a guest, like any program, so the log has one writer. On Kafka the use cases run in
-the command's process, as they do in a gateway.
+In embedded mode, a command connects like any other program, so that the log has only one writer. On Kafka, it runs the
+use cases in its own process, as a gateway does.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _Result = TypeVar("_Result", bound=BaseModel)
 
 
 class Connection(Protocol):
-    """A deployment's use cases, called as its operator. Search is not available."""
+    """Calls a deployment's use cases with operator rights. Search is not available."""
 
     async def call(
         self,
@@ -48,12 +48,15 @@ class Connection(Protocol):
         ...
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        """Send commands and return their outcomes in order, once reads show them. Raises Unavailable."""
+        """Send commands, wait until their effects are readable, and return the outcomes in order.
+
+        Raises Unavailable.
+        """
         ...
 
 
 class TenantCalls:
-    """A connection's use cases for one tenant, with typed results."""
+    """Wraps a connection to make typed calls for one tenant."""
 
     def __init__(self, connection: Connection, tenant: str) -> None:
         self._connection = connection
@@ -76,11 +79,15 @@ class TenantCalls:
 
 @asynccontextmanager
 async def connect(settings: Settings, *, new: bool = False) -> AsyncIterator[Connection]:
-    """Connect to the deployment, with or without a server. Only `new` may create a folder. Raises Unavailable."""
+    """Connect to the deployment, whether or not a server is running. Raises Unavailable.
+
+    A data folder is only created if `new` is true.
+    """
     if settings.runtime == "kafka":
         async with _connect_to_kafka(settings) as (store, propose), _run_here(settings, store, propose) as connection:
             yield connection
-    elif (FolderFiles(settings.data) if new else require_folder(settings)).is_frozen():  # nobody can hold it
+    # It is read-only, so no process can lock it.
+    elif (FolderFiles(settings.data) if new else require_folder(settings)).is_frozen():
         async with open_store(settings) as store, _run_here(settings, store, _refuse_commands) as connection:
             yield connection
     else:
@@ -92,7 +99,7 @@ async def connect(settings: Settings, *, new: bool = False) -> AsyncIterator[Con
 
 @asynccontextmanager
 async def open_store(settings: Settings) -> AsyncIterator[Store]:
-    """Open the views for reading, without a holder. Raises Unavailable."""
+    """Open the views directly for reading. Raises Unavailable."""
     if settings.runtime == "kafka":
         async with _connect_to_kafka(settings) as (store, _):
             yield store
@@ -122,8 +129,6 @@ async def _refuse_commands(_: Sequence[Envelope]) -> NoReturn:
 
 
 class _UseCasesHere:
-    """Implements `Connection` with use cases in this process."""
-
     def __init__(self, settings: Settings, store: Store, propose: Propose, recorder: Recorder) -> None:
         from mnemolog.server.bootstrap import Backend, NoIndex, build_services
 

@@ -31,9 +31,10 @@ _HOLDER_TIMEOUT_SECONDS = 5.0
 
 
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
-    """Record how many items an operator was shown per tenant. None means a copy of everything.
+    """Record how many items an operator saw in each tenant.
 
-    A copy is recorded for all tenants of a folder, and on Kafka for those that have credentials.
+    If `counts` is None, everything was copied. We then record a read for every tenant in the folder, or on Kafka for
+    every tenant with credentials.
     """
     if settings.usage == "off":
         return
@@ -71,7 +72,7 @@ async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
 
 
 async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
-    """Send the records to the folder's holder, its only writer. Without a holder, take the lock and write them.
+    """Send the records to the process that has the folder open. If there is none, write them ourselves.
 
     Raises WriteRefused if the folder cannot be written.
     """

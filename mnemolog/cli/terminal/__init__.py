@@ -1,1 +1,1 @@
-"""Shared code of the commands: the parser, options, tables, progress bars, and reading times and files."""
+"""Terminal helpers shared by the commands, such as argument parsing, tables and progress bars."""

@@ -1,8 +1,8 @@
 """Show on a terminal that a silent command is still working.
 
-The standard streams are replaced with wrappers that notice all output, so no command has to report its own steps.
-After a moment of silence, a thread keeps one status line on standard error, and erases it before the next output. A
-progress bar redraws itself constantly, so the status line never appears beside one.
+We wrap the standard streams to detect output, so commands don't have to report their own progress. After a short
+silence, a thread shows a status line on stderr, and erases it before the next output. Progress bars redraw constantly,
+so the two never appear together.
 """
 
 from __future__ import annotations
@@ -45,8 +45,6 @@ def show_activity() -> Iterator[None]:
 
 
 class _StatusLine:
-    """The line that shows how long the command has been working."""
-
     def __init__(self, terminal: TextIO) -> None:
         self._descriptor = terminal.fileno()
         self._lock = threading.RLock()  # A signal handler may print while its thread holds the lock.
@@ -69,7 +67,6 @@ class _StatusLine:
                     self._print(f"\r{text}")
 
     def stop(self) -> None:
-        """Erase the line permanently."""
         self._stopped.set()
         with self._lock:
             self._erase()

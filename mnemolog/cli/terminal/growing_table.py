@@ -1,6 +1,6 @@
 """Print a table of any length on a terminal, a few rows at a time.
 
-`rich` lays out a table only once it has all rows, and needs seconds for each megabyte of text.
+`rich` needs all rows before it can lay out a table, and takes seconds per megabyte.
 """
 
 from __future__ import annotations
@@ -61,7 +61,6 @@ class GrowingTable:
             yield f"{' '.join(padded)} {last_cell}".rstrip() + "\n"
 
     def _wrap(self, text: str, width: int) -> Iterator[str]:
-        """Yield the lines of a cell, broken at spaces where possible."""
         start = 0
         while start < len(text):
             end = min(start + width, len(text))

@@ -65,7 +65,6 @@ def _is_comment(line: str) -> bool:
 
 
 def _parse_line(number: int, line: str) -> Document:
-    """Parse the object in one line."""
     try:
         text = check_line(line, number, remedy=_ENCODING_REMEDY).strip()
         if match := _SPREADSHEET_LINE.fullmatch(text):
@@ -80,7 +79,6 @@ def _parse_line(number: int, line: str) -> Document:
 
 
 def _is_unfinished_object(line: str) -> bool:
-    """Return whether an object begins in a line and continues in the next."""
     text = line.strip()
     if not text.startswith("{"):
         return False

@@ -1,4 +1,4 @@
-"""Print tables and colours on a terminal. Output to a pipe stays plain, in its released format."""
+"""Print tables and colours on a terminal. Piped output stays plain, so that scripts keep working."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _JOINERS = "\u200c\u200d"
 
 
 def read_by_a_person() -> bool:
-    """Return whether standard output is a terminal and `rich`, which the base install lacks, is available."""
+    """Return whether we can show rich output, which requires a terminal and the optional `rich` package."""
     return sys.stdout.isatty() and find_spec("rich") is not None
 
 
@@ -38,7 +38,7 @@ def line(*parts: tuple[str, str]) -> None:
 
 
 def escape_controls(line: str) -> str:
-    """Return a line with control characters escaped as in JSON, so that a line of JSON keeps its meaning."""
+    """Escape control characters as JSON does, so that a line of JSON stays valid."""
     if line.isprintable():
         return line
     return "".join(c if c.isprintable() or c in _JOINERS else json.dumps(c)[1:-1] for c in line)
