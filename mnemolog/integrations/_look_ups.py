@@ -25,9 +25,10 @@ async def run_look_ups(
     context: Context,
     options: Mapping[str, Any],
 ) -> dict[str, Context]:
-    """Return each call's new results, excluding those in `context` or earlier calls. `calls` maps ids to arguments.
+    """Run the model's searches, and return the results by call id. `calls` maps ids to arguments.
 
-    `options` contains the conversation's address and the context options. Nothing is found without a question.
+    Items in `context` or in earlier results are excluded. `options` identifies the conversation and holds the context
+    options. Without a question, nothing is found.
     """
     impossible = dict.fromkeys(calls, _IMPOSSIBLE)
     if question_id is None:

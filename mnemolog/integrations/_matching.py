@@ -14,12 +14,12 @@ from mnemolog.integrations._prompts import CONTEXT_BLOCK
 _MAX_PAIRS = 50
 """The maximum number of recent texts to align, because the cost is quadratic."""
 _PAIR_BONUS = 0.01
-"""A small bonus that lets a completely rewritten text keep its position, without outweighing real similarity."""
+"""Lets a completely rewritten text keep its position. It is too small to outweigh real similarity."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Wording:
-    """A text's character trigrams, excluding any recalled context, and whether it contained a context block."""
+    """The features that we use to compare texts, ignoring any recalled context."""
 
     trigrams: frozenset[str]
     has_context: bool
@@ -31,7 +31,7 @@ class _Wording:
         return cls(frozenset(words[start : start + 3] for start in range(len(words) - 2)), bool(block_count))
 
     def compare(self, other: Self) -> float:
-        """Return the squared cosine, which discounts chance overlap, plus 1 if both texts have a context block."""
+        """Score the similarity of two texts. We square the cosine to discount chance overlap."""
         if not (self.trigrams and other.trigrams):
             return float(self == other)
         likeness = len(self.trigrams & other.trigrams) ** 2 / (len(self.trigrams) * len(other.trigrams))
@@ -39,7 +39,7 @@ class _Wording:
 
 
 def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, int]:
-    """Map indexes of the newest originals to indexes of `received`, by the best order-preserving alignment.
+    """Align the most recent `originals` with the `received` texts, and return a mapping between their indexes.
 
     If the wording is inconclusive, assume that the guard dropped the oldest messages and appended its own.
     """

@@ -47,8 +47,8 @@ CONTEXT_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?
 class SteadyContext:
     """Keeps a question's context stable across the model calls of a run.
 
-    Only `context` contains text, so the other fields can be saved to resume the run elsewhere. The first `stale_steps`
-    messages after the question were written with a different context or different search results.
+    Only `context` holds text, so the other fields can be saved to resume the run elsewhere. `stale_steps` counts the
+    messages after the question that were written with an older context or older search results.
     """
 
     context: Context | None = None
@@ -57,7 +57,7 @@ class SteadyContext:
     found_digests: list[str] = field(default_factory=list)
 
     def renew(self, fresh: Context, steps: int, hidden_ids: Iterable[str] = ()) -> Context:
-        """Return the context for a call `steps` messages after the question.
+        """Return the context to use for a model call. `steps` is the number of messages since the question.
 
         The previous context is reused as long as `fresh` still has all of its items.
 

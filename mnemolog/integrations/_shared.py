@@ -23,7 +23,6 @@ from mnemolog.domain.chat.model_apis.results import measure_json
 T = TypeVar("T")
 R = TypeVar("R")
 MAX_HITS = 100
-"""The maximum number of results per search."""
 CONCURRENCY = 32
 CUT_SUFFIX = " […]"
 CUT_LENGTH = 2_000
@@ -32,7 +31,7 @@ _ITEM_BYTES = 1_000_000
 """The limit for text and metadata combined. The rest of an item's 1 MiB is reserved for names."""
 _REQUEST_BYTES = 3 << 20
 _LONGEST_REF = 100
-_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # a UUID in lower case
+_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class NotJson(Invalid, TypeError):
@@ -99,7 +98,7 @@ def repair_text(text: str) -> str:
 
 
 def fit_text(text: str, original: object) -> str:
-    """Return the searchable text to store beside `original`, truncated if both together exceed the size limit."""
+    """Truncate the searchable text if it won't fit in one item alongside `original`."""
     fits = len(text) <= CUT_LENGTH or measure_json([text, original]) <= _ITEM_BYTES
     return repair_text(text if fits else text[:CUT_LENGTH] + CUT_SUFFIX)
 

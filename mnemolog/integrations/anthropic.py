@@ -248,7 +248,6 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return await find_by_key(self._memory, self._user, self._agent, path)
 
     async def _list_files(self, path: str) -> list[Entry]:
-        """Return the files in a directory and its subdirectories."""
         entries = iter_entries(self._memory, self._user, self._agent)
         return [entry async for entry in entries if (entry.key or "").startswith(f"{path}/")]
 

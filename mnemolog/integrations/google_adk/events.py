@@ -18,7 +18,7 @@ _LIVE_AGE = timedelta(hours=1)
 
 
 def select_accepted(events: Sequence[Event]) -> list[Event]:
-    """Return the complete events, excluding errors and invocations that produced only an error."""
+    """Drop partial events, errors, and invocations that produced only an error."""
     complete = [event for event in events if not (event.partial or _is_error(event))]
     answered_ids = {event.invocation_id for event in complete if event.author != "user" and has_words(event)}
     stopped_ids = {event.invocation_id for event in events if _is_error(event)} - answered_ids

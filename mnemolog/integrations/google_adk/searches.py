@@ -34,7 +34,7 @@ class _Search(NamedTuple):
 
 
 class SearchLog:
-    """A service's recent searches. No text is kept, because it could not be erased."""
+    """Remembers a service's recent searches. It keeps no text, because we couldn't erase it later."""
 
     def __init__(self) -> None:
         self._searches: deque[_Search] = deque(maxlen=_MAX_SEARCHES)

@@ -122,7 +122,10 @@ class MnemologMemoryService(BaseMemoryService):
         memories: Sequence[MemoryEntry],
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        """Store memories. An `id` replaces this user's matching memory, or else becomes the new memory's key."""
+        """Store memories.
+
+        If an entry's `id` matches an existing memory, it is replaced. Otherwise the id is the new key.
+        """
         agent = self._agent or app_name
         for entry in memories:
             existing = await self._find(user_id, agent, entry.id)
@@ -195,7 +198,6 @@ class MnemologMemoryService(BaseMemoryService):
             _log.warning(_GONE_WARNING)
 
     async def _find(self, user: str, agent: str, name: str | None) -> Entry | None:
-        """Find the user's memory by id, falling back to its key."""
         if not name:
             return None
         return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)

@@ -38,7 +38,7 @@ class SessionWriter:
     async def store_messages(
         self, events: Sequence[Event], metadata: Mapping[str, Any], searches: SearchLog, rewound: Sequence[Event]
     ) -> int:
-        """Store events as messages, and abandon the `rewound` ones. Return how many of the messages are gone."""
+        """Store events as messages and withdraw the `rewound` ones. Return how many were already undone or erased."""
         earlier, new = await self._split_unknown(events)
         earlier_ids = {event.id for event in earlier}
         given = searches.find_given(self._user, self._agent, self._address["name"], events)
@@ -73,7 +73,7 @@ class SessionWriter:
         return f"{self._session_id}/{event.id}"
 
     async def _split_unknown(self, events: Sequence[Event]) -> tuple[list[Event], list[Event]]:
-        """Split the text events without a sync marker into those that are already stored and those that are new.
+        """Split the events that have no sync marker into already stored and new ones.
 
         Releases up to 0.3.0 wrote no markers, so any event before the last one with a memory counts as stored.
         """
@@ -99,7 +99,7 @@ class SessionWriter:
         return states
 
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
-        """Store an event's text. The idempotency key prevents it from returning for a day after its user is erased."""
+        """Store an event as a memory. For a day, the idempotency key also keeps it from returning after an erasure."""
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
         fields = {"author": event.author, "role": event.content.role if event.content else None}
@@ -117,5 +117,8 @@ class SessionWriter:
 
 
 def _make_stub(event: Event) -> dict[str, Any]:
-    """Return a stub that is matched only by ref. The `user` role makes its state independent of other messages."""
+    """Build a stub that is matched by ref alone.
+
+    We use the `user` role so that other messages don't affect its state.
+    """
     return {"role": "user", "text": "[message]", "ref": make_ref(event.id), "is_new": True}

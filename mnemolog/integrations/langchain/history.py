@@ -54,9 +54,9 @@ def describe_for_sync(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
 
 
 def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]) -> list[dict[str, Any]]:
-    """Return the steps to store, each in the version found among the last steps of `received`.
+    """Convert tool calls and results for storage, using the versions that the model `received`.
 
-    The search tool's placeholder is stored as it is, and not as the text that the model got in its place.
+    For the search tool, we store the placeholder rather than the results.
     """
     received_by_key = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
@@ -87,7 +87,7 @@ def hide_gone(
 
 
 def _find_rebuilt_copies(messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], originals: set[int]) -> set[int]:
-    """Find the copies that middleware made, without ids, of the messages at the `originals` indexes in `chat`."""
+    """Find copies of the given messages that middleware has rebuilt without their ids."""
     chat_ids = {message.id for message in chat}
     rebuilt = {place for place, message in enumerate(messages) if message.id not in chat_ids}
     if not rebuilt:

@@ -27,18 +27,17 @@ _HANDLER_NAME = "_execute_model"
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
 _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
-"""A model with fallbacks runs each one in its own task, without the agent's stack or the chain's id."""
+"""Needed for models with fallbacks, which run in separate tasks without the agent's stack or chain id."""
 
 
 class _AnsweredCall(NamedTuple):
     request: list[BaseMessage]
     is_agents: bool
-    """Whether the call came from the agent rather than from middleware."""
     reply: BaseMessage
 
 
 class ModelCalls(BaseCallbackHandler):
-    """Records the model calls within one agent step. A guard may call its own model, and then reject the step."""
+    """Records the model calls in one agent step. There may be several, since a guard can call its own model."""
 
     run_inline = True
 

@@ -32,7 +32,7 @@ _log = logging.getLogger("mnemolog.integrations")
 
 
 class OpenTurn(TypedDict):
-    """A turn's state. `question` is the stored question's id, if any. Older checkpoints lack the optional keys."""
+    """The turn's entry in the graph state. Checkpoints from older releases don't have the optional keys."""
 
     conversation: str
     user: str
@@ -64,13 +64,12 @@ class TurnWriter:
         self._address = {"name": turn["conversation"], "user": turn["user"], "agent": agent}
         self._chat: Sequence[BaseMessage] = ()
         self._stored_ids: dict[str | None, str] = {}
-        """Maps LangChain's message ids to mnemolog's."""
         self._unstored_steps: list[BaseMessage] = []
         self.gone_ids: set[str] = set()
         """LangChain's ids of the messages that were undone or erased."""
 
     async def sync(self, chat: Sequence[BaseMessage], *, has_thread: bool) -> None:
-        """Find out which messages of a thread are stored or gone, and abandon those that a fork has left behind."""
+        """Sync the thread with the stored conversation, and withdraw any messages that a fork has left behind."""
         self._chat = chat
         messages = [message for message in chat if message.id and (is_spoken(message) or history.is_step(message))]
         new_ids = self._find_new_ids(chat)
@@ -91,7 +90,7 @@ class TurnWriter:
             self.turn["question"] = None
 
     async def has_left_all_behind(self) -> bool:
-        """Return whether a run contains only new questions, although its conversation already has messages."""
+        """Return whether the run has no history even though its conversation does, which may indicate a fork."""
         has_history = (
             self._stored_ids or self.gone_ids or any(isinstance(message, AIMessage) for message in self.run.chat)
         )
@@ -138,7 +137,7 @@ class TurnWriter:
         return await run_look_ups(self._memory, calls, question_id, context, filters)
 
     async def store_request(self, prompt: Prompt, messages: Sequence[BaseMessage]) -> None:
-        """Store the run's questions and last steps that are not stored yet, as they appear in the model's request."""
+        """Store any new questions and steps, as they appear in the model's request."""
         if self.turn.get("must_store_question"):
             for message_id, sent in self._list_questions(prompt):
                 if message_id not in self.gone_ids and (content := prompt.extract_content(sent, messages)):
@@ -181,7 +180,6 @@ class TurnWriter:
         return new_ids
 
     async def _fetch_states(self, entries: Sequence[dict[str, Any]], *, has_thread: bool) -> list[turns.HeldState]:
-        """Compare a thread's messages with the conversation, and return the state of each, in order."""
         # Check for a fork only once per run, because a later agent may not see an earlier agent's answer.
         name = self.conversation.name
         detects_fork = has_thread and not self.run.is_in_tool and name not in self.run.followed_threads
@@ -196,7 +194,6 @@ class TurnWriter:
         return states
 
     def _record_states(self, messages: Sequence[BaseMessage], states: Sequence[turns.HeldState]) -> None:
-        """Record which messages are gone, and the ids and texts of the stored ones."""
         self.gone_ids = set()
         self._stored_ids = {}
         texts = []
@@ -210,7 +207,6 @@ class TurnWriter:
         self.run.history_texts = select_recent_texts(texts)
 
     def _list_questions(self, prompt: Prompt) -> list[tuple[str, BaseMessage]]:
-        """Return the ids of the run's questions, each with its message in the prompt."""
         earlier_ids = self.turn.get("earlier_ids", ())
         questions: list[tuple[str, BaseMessage]] = []
         for message in self._chat:
@@ -250,7 +246,7 @@ class TurnWriter:
         self.turn["question"] = added[0].id if added else None
 
     async def _store_replies(self, replies: list[dict[str, Any]], texts: Mapping[str, str | None]) -> None:
-        """Store replies under the turn's question. A reply is withdrawn if it echoes a text that is now gone."""
+        """Store replies to the turn's question. Replies that repeat undone or erased text are withdrawn."""
         if not (question := self.turn["question"]):
             return
         given = {"given": self.turn["given"]}

@@ -64,7 +64,7 @@ def _compare(value: Any, operator_name: str, operand: Any) -> bool:
 
 
 def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[str, Any]:
-    """Return a metadata condition that every matching value satisfies, ignoring the `skipped` fields."""
+    """Build a server-side prefilter that accepts every matching value. The `skipped` fields are ignored."""
     all_conditions = (
         condition for name, field in wanted.items() if name not in skipped for condition in _narrow_field(name, field)
     )

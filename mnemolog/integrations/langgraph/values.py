@@ -1,6 +1,6 @@
 """Encode a value as a memory, with the value in the metadata and a text for search and display.
 
-A digest detects later edits to the text, which are then applied to the fields that the text came from.
+We store a digest of the text to detect later edits, and apply those edits back to the value.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
 
 
 async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
-    """Return whether the last write changed only the text. This is for earlier releases, which stored no digest."""
+    """Return whether the last write changed only the text. Needed for older releases, which stored no digest."""
     if entry.text != json.dumps(entry.metadata["value"], ensure_ascii=False):  # as stored without an index
         with suppress(NotFound):
             return [change["field"] for change in (await memory.history(entry.id))[-1].changes] == ["text"]

@@ -30,7 +30,7 @@ _log = logging.getLogger("mnemolog.integrations")
 
 
 class Snapshot(NamedTuple):
-    """The items that automatic compaction may replace. It has the fields of the SDK's private `_CompactionSnapshot`."""
+    """The items that automatic compaction may replace. This mirrors the SDK's private `_CompactionSnapshot`."""
 
     items: list[Item]
     complete: bool
@@ -41,14 +41,15 @@ class Snapshot(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """A snapshot of a conversation's messages, and the session items derived from them."""
-
     messages: list[Message]
     stored: list[StoredItem]
 
 
 class CompactedHistory:
-    """The items of one session object. Compaction takes seconds, so it must handle concurrent writes and erasures."""
+    """Manages a session's items and summaries.
+
+    Compaction takes seconds, so concurrent writes and erasures are expected.
+    """
 
     def __init__(self, memory: AsyncMemory, conversation: AsyncConversation) -> None:
         self._memory = memory
@@ -56,7 +57,7 @@ class CompactedHistory:
         self._compaction_input: _Reading | None = None
         """The snapshot taken by `read_for_compaction`, kept until `replace_all` is called."""
         self._read_ids: set[str] = set()
-        """The live messages of the last read."""
+        """The ids of the live messages returned by the last read."""
         self._run_ids: set[str] = set()
         """The messages that the last run sent to or received from the model."""
 
@@ -127,7 +128,7 @@ class CompactedHistory:
         return Snapshot(items[start:end], is_complete, replace_suffix)
 
     async def _store(self, items: list[Item], reading: _Reading, replies: Sequence[Message]) -> bool:
-        """Store `items` as the summary of a reading. Return False if it is too large, or a message is no longer live.
+        """Store a summary. Return False if it is too large, or if a summarised message is no longer live.
 
         The summary records the sources of `replies` and of the previous summary, so that erasing a source also erases
         it.
@@ -180,5 +181,4 @@ def _are_live(ids: set[str], messages: Sequence[Message]) -> bool:
 
 
 def _take_last(stored: list[StoredItem], count: int) -> list[StoredItem]:
-    """Return the last items, or all items if the count is 0."""
     return stored[-count:] if count else stored

@@ -33,10 +33,10 @@ class StoredItem(NamedTuple):
 
 
 def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[StoredItem]:
-    """Return the items in insertion order, omitting those that are withdrawn or have lost their counterpart.
+    """Return the session's items in order, omitting withdrawn items and orphaned calls or results.
 
-    An erasure can look like `pop_item`, after which a program expects its other items to remain. Trailing reasoning,
-    and unpaired tool calls that the program added itself, are therefore only omitted with `for_model`.
+    An erasure can look like `pop_item`, after which programs expect their other items to remain. We therefore only drop
+    trailing reasoning, and unpaired calls that the program added itself, if `for_model` is set.
     """
     history = _History(messages, for_model=for_model)
 
@@ -74,7 +74,6 @@ class _History:
         self._withdrawn_ids = _collect_call_ids(withdrawn)
 
     def is_valid_input(self, entry: StoredItem, next_entry: StoredItem | None) -> bool:
-        """Return whether to keep an item. `next_entry` is the next item that is kept."""
         if entry.item.get("type") == "reasoning" and self._has_lost_successor(entry, next_entry):
             return False
         if "call_id" in entry.item:
@@ -104,7 +103,7 @@ class _History:
         return self._has_gap_after(call.message.number) and self._must_be_paired(call)
 
     def _must_be_paired(self, entry: StoredItem) -> bool:
-        """Return False if a program may have added this item itself, and popped its partner."""
+        """Return whether an item requires its partner. Programs may add such items themselves and pop the partner."""
         is_from_run = entry.message.question is not None
         return self._for_model or is_from_run or str(entry.item["call_id"]) in self._withdrawn_ids
 
@@ -162,10 +161,11 @@ def _describe_lost_call(entries: Sequence[StoredItem]) -> StoredItem:
 
 
 def demote_instruction(stored: StoredItem) -> StoredItem:
-    """Demote a system item to the user role, unless it comes from a non-empty system message not written by a user.
+    """Change an untrusted system item to the user role.
 
-    A user's credential can put a system item in any message's metadata. A session running with that same credential
-    cannot see the `BY_PERSON` marker, so it keeps its own instructions.
+    A user's credential can put a system item in any message's metadata, so we only trust non-empty system messages that
+    no user wrote. A session running with that same credential can't see the `BY_PERSON` marker, so it keeps its own
+    instructions.
     """
     message, item = stored
     if item.get("role") not in ("system", "developer"):

@@ -24,7 +24,7 @@ from mnemolog.integrations.openai_agents.items import Item, describe_item, is_qu
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Summarises `count` messages, up to number `through`. Each entry is a new item or a message number."""
+    """A stored summary of `count` messages, ending at number `through`. Entries are new items or message numbers."""
 
     message: Message
     through: int
@@ -77,7 +77,7 @@ def drop_summaries(messages: Sequence[Message]) -> list[Message]:
 
 
 def make_summary(items: Sequence[Item], stored: Sequence[StoredItem], messages: Sequence[Message]) -> Item:
-    """Build the summary message that replaces the `stored` items from `messages` with `items`."""
+    """Build the message that stores `items` as a summary of `messages`."""
     # Identical items can occur more than once, so give each the oldest unused number.
     numbers: dict[str, deque[int]] = defaultdict(deque)
     for message, item in stored:
