@@ -1,4 +1,4 @@
-"""The health of the process. It needs no authentication, so it contains numbers and no names."""
+"""Health checks for the process. They need no authentication, so they report only numbers and never names."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.service.use_case import UseCases
 
 WRITES = "writes"
-"""The component whose failure leaves a server ready: all servers share the log, and each can still answer reads."""
+"""A write failure does not make a server unready, because all servers share the log and can still answer reads."""
 
 
 class Health(UseCases):
@@ -31,7 +31,10 @@ class Health(UseCases):
         return await self.ports.queries.has_reached(position, slot)
 
     async def describe_integrity(self) -> Json:
-        """Return when log and views last passed the integrity check, with advice on damage; `{}` without a check."""
+        """Report when the integrity check last passed, with advice if it found damage.
+
+        Returns `{}` if there is no check.
+        """
         read_integrity = self.ports.server.integrity
         integrity = None if read_integrity is None else await read_integrity()
         if integrity is None:

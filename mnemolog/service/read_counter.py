@@ -61,10 +61,10 @@ class Recorder:
         most: int = _MAX_RECORDS,
         told_of_erasures: bool = True,
     ) -> None:
-        """Create a recorder of at most `most` records. `clock` returns µs, and `entropy` random bytes.
+        """Create a recorder that buffers up to `most` records. `clock` returns µs, and `entropy` returns random bytes.
 
-        With `queries`, query texts are stored too. With neither `counts` nor `queries`, only reads that pass their own
-        mode are recorded.
+        If `queries` is true, query texts are stored too. If `counts` and `queries` are both false, a read is only
+        recorded if it passes its own mode.
         """
         self.writing = threading.Lock()
         self.recorded = 0
@@ -76,7 +76,7 @@ class Recorder:
             self._mode = "queries"
         self._max_records = most
         self._told_of_erasures = told_of_erasures
-        """False if other processes erase without a call of `forget`."""
+        """This is false if other processes can erase data without calling `forget`."""
         # The growing record of each series, oldest first.
         self._rolling: dict[_Series, _OpenRecord] = {}
         # The series whose records have changed since the last `take`.
@@ -166,7 +166,7 @@ class Recorder:
     def forget(self, usage_filter: UsageFilter) -> None:
         """Drop records that are about to be deleted, so that they are not written again.
 
-        With `queries_in`, only their queries are about to be deleted.
+        If the filter sets `queries_in`, only the records' queries are dropped.
         """
         with self.writing, self._lock:
             if usage_filter.queries_in is None:
@@ -195,7 +195,7 @@ class Recorder:
             self._changed.discard(series)
 
     def anonymize(self, tenant: str, spared_users: Container[str | None]) -> None:
-        """Remove scopes and queries from a tenant's records, except from those about the people in `spared_users`."""
+        """Remove the scopes and queries from a tenant's records, except for records about `spared_users`."""
         with self.writing, self._lock:
             affected = [
                 (series_tenant, actor, action, scope)
@@ -222,9 +222,9 @@ class Recorder:
             self._last_uses[tenant, actor] = now
 
     def take_uses(self, *, every: bool = False) -> Sequence[LastUse]:
-        """Return the credentials' last uses that are at least a minute newer than the written ones.
+        """Return the last-use times that have advanced by at least a minute since they were written.
 
-        With `every`, return all that are newer.
+        If `every` is true, return all that have advanced.
         """
         min_interval = 1 if every else _MINUTE
         with self._lock:
@@ -250,7 +250,7 @@ class Recorder:
         open_record = self._rolling.pop(series)
         if series in self._changed:
             record = open_record.record
-            # The record moves to a series that no read can have, because its stream is the record's own key.
+            # Move the record to a unique series, keyed by its own id, so that no further read can match it.
             tenant, actor, action, _ = series
             closed_series = (tenant, actor, action, record.scope._replace(stream=record.key))
             self._rolling[closed_series] = open_record
@@ -261,8 +261,7 @@ class Recorder:
         """Start a new record, or return None if there is no room."""
         previous_record = self._rolling.get(series)
         if previous_record is not None and series in self._changed:
-            # The record's hour is over, but it is unwritten. It stays open, and counts toward the hour of its first
-            # read.
+            # The record's hour is over, but it has not been written yet, so keep counting in it.
             return previous_record
         if previous_record is None and len(self._rolling) >= self._max_records and not self._make_room():
             return None

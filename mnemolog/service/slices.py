@@ -13,7 +13,7 @@ from mnemolog.service.ports import Ports
 
 
 class Slice(NamedTuple):
-    """An OData query by offset. `wanted` is None if no row can match; `top` is None for no limit."""
+    """An OData query with an offset. `wanted` is None if no row can match, and `top` is None if there is no limit."""
 
     wanted: Filter | None
     skip: int
@@ -37,7 +37,7 @@ async def read_slice(
     rows = await read(ctx.tenant, row_filter, skip, top, None) if top != 0 else []
     total = None
     if with_total:
-        # The last page implies the total, and a separate count could already differ.
+        # Derive the total from the last page if possible, because a separate count could already differ.
         total = skip + len(rows) if _is_last_page(len(rows), skip, top) else await count(ctx.tenant, row_filter)
 
     if top == 0 and total is not None:

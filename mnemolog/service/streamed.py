@@ -23,7 +23,10 @@ CHUNK_BYTES = 128 << 10
 
 @dataclass(frozen=True, slots=True)
 class Streamed(Generic[_Model]):
-    """The JSON of a `model`, in chunks. A failure raises an exception, and leaves the JSON incomplete."""
+    """The JSON encoding of a `model`, as a stream of chunks.
+
+    An error is raised midstream, leaving the JSON incomplete.
+    """
 
     model: type[_Model]
     chunks: Chunks

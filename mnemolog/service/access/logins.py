@@ -20,7 +20,7 @@ class Logins(UseCases):
         return await self.ports.queries.client(tenant, identifier)
 
     async def match_client(self, identifier: str, accept: Callable[[ClientRow], bool]) -> ClientRow | None:
-        """Return the newest client of any tenant that has this id and passes `accept`."""
+        """Search all tenants for the newest client with this id that `accept` approves."""
         return await self.ports.queries.find_client(identifier, accept)
 
     def record_use(self, tenant: str, actor: str) -> None:

@@ -31,7 +31,7 @@ async def make_token_id(people: StorePeople, tenant: str, name: str, user: str |
 
 
 async def _find_person(people: StorePeople, tenant: str, name: str) -> str | None:
-    """Return a user whose name, or email address before the @, matches consecutive words in `name`."""
+    """Return a user whose name appears as whole words in `name`. Only the local part of an email address counts."""
     words = re.finditer(r"[A-Za-z0-9]+", name)
     runs = {name[first.start() : last.end()] for first, last in combinations_with_replacement(words, 2)}
     # Users are looked up by exact prefix, so try each likely spelling.

@@ -31,9 +31,9 @@ class Place(NamedTuple):
     mark: Mark | None = None
 
     def __str__(self) -> str:
-        """Return the position as a part of a cursor. The mark's offsets are written as distances, which are shorter."""
+        """Format the position for a cursor. The mark's offsets are stored as relative distances to keep it short."""
         mark = self.mark
-        # The mark proves nothing about later offsets, and a restored log may put the tenant's new facts there.
+        # Never go past the mark, because a restored log may reuse later offsets for the tenant's new facts.
         offset = self.offset if mark is None else min(self.offset, mark.end)
         text = f"{offset}-{self.delivered}" if self.delivered else str(offset)
         if mark is None or not mark.digest:

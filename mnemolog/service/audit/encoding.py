@@ -17,7 +17,7 @@ from mnemolog.service.streamed import Chunks, JsonWriter
 _ERASED_PER_CHUNK = 1_000
 
 RowList = tuple[str, Iterable[PastRow], Callable[[PastRow], Any]]
-"""A list in an answer: its name, its rows, and the function that converts a whole row."""
+"""A list in a response: its name, its rows, and a function that converts one row."""
 
 
 async def encode_history(history: History) -> Chunks:
@@ -48,7 +48,7 @@ async def encode_rows(
     convert_erased: Callable[[LostEntry], Any],
     **fields: Any,
 ) -> Chunks:
-    """Yield a JSON object with lists of rows, then `erased`, and then `fields`.
+    """Stream a JSON object that contains the row lists, the `erased` list and `fields`, in that order.
 
     `erased` follows the rows, because it also lists those that were erased while the answer was being sent.
     """

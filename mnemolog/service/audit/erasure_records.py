@@ -1,12 +1,12 @@
-"""Erasure reports for auditors. An open erasure has a row in the views; a closed one is checked for remains.
+"""Erasure reports for auditors. Open erasures are read from the views, and closed ones are checked for leftovers.
 
 The `state` of an erasure is one of these:
 
 - "hiding": a user's erasure is still open.
 - "taking": an owner's erasure is still open, or rows are left after an erasure was closed.
-- "overwriting": no rows are left, but files have remains or could not be checked.
+- "overwriting": no rows are left, but files still contain erased data or could not be checked.
 - "gone": nothing is left.
-- "erased": it is closed, and was not checked. A list reports this.
+- "erased": the erasure is closed, but was not checked. Listings use this state.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")  # `<timestamp in µs>.<
 
 
 class ErasureRecords:
-    """The erasures of people and of an agent's data about a person, without their names."""
+    """Reports on the erasures of users, and of one agent's data about a user. The reports contain no user names."""
 
     def __init__(self, store: Store, partitions: int, people: ErasablePeople, receipts: Receipts) -> None:
         self._store = store
@@ -57,7 +57,7 @@ class ErasureRecords:
         ]
 
     async def read_page(self, tenant: str, before: str | None, limit: int) -> tuple[list[ErasureProgress], str | None]:
-        """Return the open erasures, then the closed ones, newest first; and the cursor for older ones."""
+        """Return a page of erasures and the next cursor. Open erasures come first, then closed ones, newest first."""
         # Only the first page has the open erasures, and they do not count towards `limit`.
         open_rows = [] if before is not None else await self._people.views.list_holds_and_erasures(tenant)
         open_erasures = [_describe_open(row) for row in reversed(open_rows) if row.what == "erasure"]
@@ -70,7 +70,7 @@ class ErasureRecords:
         return [*open_erasures, *map(_describe_closed, rows)], next_cursor
 
     async def read_progress(self, tenant: str, identifier: str) -> ErasureProgress | None:
-        """Return an erasure's progress, with its remains in rows and files, or None for an unknown id."""
+        """Return an erasure's progress and any data left in rows or files, or None if the id is unknown."""
         erasure_id = parse_id(identifier)
         if erasure_id is None:
             return None
@@ -106,7 +106,6 @@ class ErasureRecords:
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
-    """Return the timestamp and the row key after which a page continues. Raises InvalidQuestion."""
     if (match := _CURSOR.fullmatch(cursor)) is None:
         message = "a cursor must come from an earlier response"
         raise InvalidQuestion(message)

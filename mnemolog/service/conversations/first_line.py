@@ -16,7 +16,10 @@ _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTIL
 
 
 async def find_first_line(queries: StoreQueries, tenant: str, span: ConversationSpan) -> str | None:
-    """Return the first line of dialogue, or None if there is a title or the opening messages have no dialogue."""
+    """Return the first line of dialogue.
+
+    Return None if the conversation has a title, or does not open with dialogue.
+    """
     if span.title:
         return None
     if not get_pending_batch(span.first) and (line := _cut_line(span.first)):

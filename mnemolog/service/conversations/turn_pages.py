@@ -26,7 +26,7 @@ _AFTER_ALL_IDS = "g"  # sorts after every hexadecimal id, as "" sorts before the
 
 
 class _Position(NamedTuple):
-    """A message's position in the listing. `anchor` is its question's place, or else its own."""
+    """A message's position in the listing. `anchor` is the place of its question, or its own place if it has none."""
 
     anchor: PageEnd
     place: PageEnd
@@ -73,7 +73,7 @@ class TurnPager:
         return page, None
 
     async def _find_newer(self, after: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Return more than a page of the next messages, or all remaining ones."""
+        """Collect the following messages until there is more than a page, or none are left."""
         found: dict[_Position, MessageRow] = {}
         size = 0
         # The message that filled the page. After it, only replies to earlier questions count.
@@ -96,7 +96,7 @@ class TurnPager:
         return found
 
     async def _find_older(self, before: _Position | None, limit: int) -> dict[_Position, MessageRow]:
-        """Return more than a page of the messages before a position, or all remaining ones."""
+        """Collect the preceding messages until there is more than a page, or none are left."""
         found = await self._find_late_replies(before) if before else {}
         waiting = [*found]  # A reply only counts once we reach its question, as other messages may lie between.
         count = size = 0
@@ -144,7 +144,7 @@ class TurnPager:
             after = _get_place(rows[-1])
 
     async def _locate(self, row: MessageRow) -> _Position:
-        """Return a message's position: under its question if that is close enough, or else where it was stored."""
+        """Return a message's position. A reply is listed under its question unless they were stored too far apart."""
         place = _get_place(row)
         if row["role"] != "USER" and "question" in row:
             question = await self._find_question(row["question"])
@@ -153,7 +153,6 @@ class TurnPager:
         return _Position(anchor=place, place=place)
 
     async def _find_question(self, identifier: str) -> _Question | None:
-        """Return the place and number of a question in this conversation, or None."""
         if identifier not in self._questions:
             row = await self._queries.message(self._tenant, identifier)
             # A publisher can reference any id.
@@ -163,7 +162,6 @@ class TurnPager:
 
 
 def _parse_position(cursor: str | None) -> _Position | None:
-    """Parse a cursor from `_Position.format`. Raises ServiceError if it is malformed."""
     if cursor is None:
         return None
 

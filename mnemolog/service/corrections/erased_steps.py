@@ -3,7 +3,7 @@
 The record is a note in the call's turn. It omits the call's name and id, since either may be the data being erased. It
 is stored before the erasure and only takes effect once the call or result is gone, so a crash in between is safe.
 
-A session of the OpenAI Agents SDK builds its prompt from the listed messages, so there the record has a text.
+An OpenAI Agents SDK session builds its prompt from the listed messages, so its notes also need visible text.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from mnemolog.service.ports import Ports
 
 
 async def store_erased_step_notes(ports: Ports, ctx: Context, erased: Sequence[MessageRow]) -> None:
-    """Store a note for each call whose record would be erased with these messages while its question remains.
+    """Store a note for each tool call that this erasure would leave no trace of, unless its question is erased too.
 
     A rejected note is ignored, because nothing may stop an erasure.
     """
@@ -61,7 +61,7 @@ async def _read_turns(ports: Ports, tenant: str, steps: Sequence[MessageRow]) ->
 
 
 def _make_commands(rows: Sequence[MessageRow], erased_ids: Container[str]) -> list[AddMessages]:
-    """Return a command for each note that a conversation needs. A turn whose question is erased gets none."""
+    """Build the commands that store the notes. Turns whose question is being erased are skipped."""
     target = Conversation(agent=rows[0]["agent"], invoker=rows[0]["invoker"], group=rows[0]["group"])
     turns = split_turns(separate_results(rows))
     staying = [turn for turn in turns if turn[0]["role"] == "USER" and turn[0]["id"] not in erased_ids]

@@ -23,7 +23,10 @@ from mnemolog.service.ports import Ports
 async def erase_summaries(
     ports: Ports, ctx: Context, messages: Sequence[MessageRow], memories: Sequence[MemoryRow] = ()
 ) -> None:
-    """Erase the summaries that follow one of these messages in its chat, or that were given one of these items."""
+    """Erase the summaries that may contain these items.
+
+    A summary may contain any earlier message of its conversation, and any item that was recalled into its prompt.
+    """
     sources = [row for row in messages if not read_metadata(row, COMPACTED)]
     oldest = {make_filter(row): row for row in sorted(sources, key=lambda row: -row["number"])}
     items: list[MessageRow | MemoryRow] = [*sources, *memories]

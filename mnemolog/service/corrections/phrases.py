@@ -1,7 +1,6 @@
 """Find a phrase in a text, ignoring differences in case, line breaks, hyphens and quotation marks.
 
-A text *resembles* a phrase if it has the phrase as a search would see it: with other accents, with other punctuation
-between its words, or with its digits in other groups.
+A text *resembles* a phrase if it contains the phrase with different accents, punctuation or grouping of digits.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
 """A space beside a digit or an unspaced script, so that "12 34" resembles "1234"."""
 _WITHIN_WORD = re.compile(r"(?<=\w)\w")
-"""A long text can be split between two letters, because no layout occurs there."""
+"""Where to split a long text. A split between two letters cannot affect its layout."""
 _ASCII_SIGNS = bytes(code for code in range(128) if not chr(code).isalnum())
 _LEAST_JOINED_CHARACTERS = 4
 """Without punctuation, a shorter phrase matches too many texts: "3.5" would match "1357"."""
@@ -66,7 +65,7 @@ class Phrase:
         return self._is_loosely_in(_fold_case(_decode_escapes(text)))
 
     def resembles(self, text: str) -> bool:
-        """Return whether a text, which may be JSON, has the phrase in another spelling."""
+        """Return whether a text contains a variant spelling of the phrase. The text may be JSON."""
         text = _decode_escapes(text)
         if self._letters not in extract_letters(text):  # A cheap filter before the slower steps.
             return False
@@ -79,7 +78,7 @@ class Phrase:
         return is_long and any(self._joined in _join_words(reading) for reading in readings)
 
     def _is_loosely_in(self, folded: str) -> bool:
-        """Return whether a case-folded text has the phrase once the layout of both is ignored."""
+        """Return whether a case-folded text contains the phrase, ignoring layout."""
         # Layout never changes a letter or a digit, so this rules out most texts at a fraction of the cost.
         if self._ascii_letters not in _keep_ascii_letters(folded):
             return False
@@ -93,7 +92,6 @@ def _fold_case(text: str) -> str:
 
 
 def _keep_ascii_letters(text: str) -> bytes:
-    """Return a text's ASCII letters and digits, in order."""
     return text.encode("ascii", "ignore").translate(None, _ASCII_SIGNS)
 
 
@@ -111,7 +109,6 @@ def _list_readings(text: str) -> set[str]:
 
 
 def _fold_layout(text: str) -> str:
-    """Unify quotation marks, hyphens and spaces, and drop invisible characters."""
     return "".join(map(_fold_slice, iterate_slices(text, _WITHIN_WORD)))
 
 
@@ -121,7 +118,7 @@ def _fold_slice(text: str) -> str:
 
 
 def _join_words(text: str) -> str:
-    """Return a text's folded words with one space between them, and with none beside a digit or an unspaced script."""
+    """Normalize a text and join its words with single spaces. Spaces next to digits or unspaced scripts are dropped."""
     return _OPTIONAL_BORDER.sub("", " ".join(find_words(normalize_text(text))))
 
 

@@ -18,7 +18,7 @@ from mnemolog.service.ports import Ports
 
 
 async def find_actions(ports: Ports, tenant: str, selection: Selection) -> list[UndoAction]:
-    """Return the calls that an undo covers or has reached, oldest first. A reversal or an edit lists none."""
+    """Return the tool calls affected by an undo, oldest first. The list is empty for a reversal or an edit."""
     if selection.request.of or isinstance(selection.request, Abandonment):
         return []
 
@@ -33,7 +33,7 @@ async def find_actions(ports: Ports, tenant: str, selection: Selection) -> list[
 
 
 async def _find_callers(ports: Ports, tenant: str, rows: Collection[MessageRow]) -> list[MessageRow]:
-    """Return the replies outside `rows` whose calls have a result in `rows`."""
+    """Find the replies that made the tool calls whose results are in `rows`, unless they are in `rows` too."""
     turns: dict[str | None, list[MessageRow]] = defaultdict(list)
     for row in sorted(rows, key=lambda row: row["number"]):
         turns[row.get("question")].append(row)
@@ -50,7 +50,6 @@ async def _find_callers(ports: Ports, tenant: str, rows: Collection[MessageRow])
 
 
 async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[MessageRow]:
-    """Return the replies to the same question as `last`, up to `last`."""
     questions = await ports.provenance.read_messages(tenant, [last["question"]])
     if not questions:
         return []
@@ -66,7 +65,6 @@ async def _read_turn_until(ports: Ports, tenant: str, last: MessageRow) -> list[
 
 
 def _describe_calls(row: MessageRow) -> list[UndoAction]:
-    """Return the calls in a message, or those recorded in a chat route's note."""
     calls: list[tuple[str, str | None, str]] = [*read_all_calls(row)]  # each call's id, tool and arguments
     # The OpenAI-compatible route stores only the calls' ids, in a hidden message (`turns/step_notes.py`).
     match read_metadata(row, STEP_NOTE):

@@ -1,4 +1,4 @@
-"""Bound the answers that an undo follows. A shared memory may have been given to every answer of a tenant."""
+"""Limit how many answers an undo checks, since a shared memory may have reached every answer in a tenant."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CLOCK_SKEW = 3_600 * SECOND
 
 
 def find_answer_period(selection: Selection) -> range:
-    """Return the period (µs) of the answers to follow. Raises ServiceError if the request's is empty."""
+    """Return the period (µs) in which to check answers. Raises ServiceError if the requested period is empty."""
     request = selection.request
     period = parse_period(request.answers_since, request.answers_until, "answers_")
     if selection.messages or not all(map(is_shared, selection.memories)):
@@ -31,7 +31,7 @@ def find_answer_period(selection: Selection) -> range:
 
 
 async def check_reach(ports: Ports, tenant: str, selection: Selection, period: range) -> None:
-    """Raise ServiceError if too many answers were given the undone shared memories, before any answer is compared.
+    """Raise ServiceError early if the undone shared memories were used in too many answers.
 
     The error names the time at which to split the undo.
     """
@@ -41,7 +41,7 @@ async def check_reach(ports: Ports, tenant: str, selection: Selection, period: r
     if sum(counts) <= UNDO_LIMIT:
         return
 
-    # The timestamps of the answers that were given an undone version, by id. One more than the limit is enough.
+    # Collect the timestamps of the answers that used an undone version, stopping just past the limit.
     times: dict[str, int] = {}
     for identifier in shared_ids:
         versions = reverse(selection.facts[identifier], selection.covers).versions

@@ -46,7 +46,7 @@ _CHUNK_CHARACTERS = 20_000
 _QUESTION_CHARACTERS = 100_000
 """The maximum number of characters to read from a question."""
 _THOROUGH_WORDS = 2_000
-"""Up to this many claim words are compared with every chunk. Beyond that, `ChunkIndex` selects the chunks."""
+"""The number of claim words to compare with every chunk. After that, `ChunkIndex` selects the likely chunks."""
 
 # How much work to do before yielding to the event loop.
 _WORDS_PER_STEP = 200
@@ -70,11 +70,11 @@ class Margins(NamedTuple):
 
 
 OWN_TURN = Margins(words=0, values=0)
-"""For a reply in the source's own turn."""
+"""The margins for a reply in the same turn as the source."""
 NEAR = Margins(words=0, values=1)
-"""For an answer that was given the source, or that follows it within `NEAR_TURNS`."""
+"""The margins for an answer that had the source in its prompt, or follows it within `NEAR_TURNS`."""
 DISTANT = Margins(words=1, values=1)
-"""For any other message that may have seen the source."""
+"""The margins for any other message that may have seen the source."""
 
 
 def choose_margins(turns_between: int) -> Margins:
@@ -120,7 +120,7 @@ class ParsedText:
         return cls([await process_text(len(chunk), partial(ParsedAnswer, chunk, question)) for chunk in chunks])
 
     def has_rarest_word(self, claim: Claim) -> bool:
-        """Return whether the text contains a claim's rarest word, and so is not just asking about the claim."""
+        """Return whether the text contains a claim's rarest word. If not, it may only be asking about the claim."""
         if claim not in self._has_rarest_word:
             self._has_rarest_word[claim] = any(chunk.has_rarest_word(claim) for chunk in self.chunks)
         return self._has_rarest_word[claim]
@@ -169,7 +169,7 @@ class ParsedText:
 
 @dataclass(frozen=True, slots=True)
 class MessageText:
-    """The `words` of a message and its other `values`."""
+    """A message, parsed for comparison. `words` is its text, and `values` holds its metadata and tool arguments."""
 
     owner: tuple[str, str]
     words: ParsedText
@@ -215,7 +215,7 @@ async def read_claims(text: str, *, by_assistant: bool = False, current_text: st
     for chunk in chunks:
         claims += await process_text(len(chunk), partial(_read_chunk, chunk, current, by_assistant=by_assistant))
 
-    if by_assistant:  # Size an assistant's claims by the whole message, not just by their chunk.
+    if by_assistant:  # An assistant's claims are sized by the whole message.
         return [claim._replace(size=claim.size * len(chunks)) for claim in claims]
     return claims
 
@@ -254,7 +254,6 @@ def _read_chunk(chunk: str, current: CurrentText, *, by_assistant: bool) -> list
 
 
 def _split_batches(claims: Iterable[Claim]) -> Iterator[list[Claim]]:
-    """Yield the claims in batches of about `_WORDS_PER_STEP` words."""
     batch: list[Claim] = []
     words = 0
     for claim in claims:

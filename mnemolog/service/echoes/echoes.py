@@ -34,11 +34,11 @@ _SPELLED_CHARACTERS = 100_000
 
 @dataclass(slots=True)
 class Answer:
-    """A message, with the ids of the sources that it was `given` and the result of comparing it with them.
+    """The result of comparing a message with the sources. `given` holds the ids of those that were in its prompt.
 
-    `claims` contains the source claims that an echo repeats, and `words` contains the words shared with those claims,
-    or else with near misses. `score` is the best match's score. `lacks_list` is set if a near miss has words of unknown
-    rarity.
+    `claims` holds the claims that the message repeats, and `words` holds the words that it shares with them. If it
+    repeats none, `words` comes from its near misses. `score` is the best match's score. `lacks_list` is set if a near
+    miss has words of unknown rarity.
     """
 
     row: MessageRow
@@ -83,7 +83,7 @@ def spell_shared(words: AbstractSet[str], text: str) -> list[str]:
 
 
 def warn_of_many_echoes(echoes: int, answers: int) -> list[str]:
-    """Return a warning if there are more than `_PLAUSIBLE_ECHOES` echoes, and they exceed a tenth of the answers."""
+    """Return a warning if implausibly many of the answers appear to be echoes."""
     if echoes <= max(_PLAUSIBLE_ECHOES, answers // 10):
         return []
     return [
@@ -103,10 +103,11 @@ def warn_of_missing_list(answers: Iterable[Answer]) -> list[str]:
 
 
 class EchoFinder:
-    """Collects the messages that saw the sources in `answers`. If `user` is set, only their messages can be echoes.
+    """Finds the messages that saw a source, and stores them in `answers`.
 
-    `reader` is the user of a restricted credential, in which case other users' messages are not listed at all. For a
-    `reversible` operation, an answer that merely confirms a source also counts as an echo.
+    If `user` is set, only that user's messages can be echoes. `reader` is the user of a restricted credential, and
+    hides all other users' messages. For a `reversible` operation, an answer that merely confirms a source also counts
+    as an echo.
     """
 
     def __init__(self, ports: Ports, tenant: str, user: str | None, reader: str | None, *, reversible: bool) -> None:
@@ -131,7 +132,7 @@ class EchoFinder:
         return sorted(echoes, key=lambda answer: answer.row["created"])
 
     def list_reached(self) -> list[MessageRow]:
-        """Return the answers, the other replies in turns that were given a source, and any tool calls after an echo.
+        """Return every reply that a source may have influenced, including tool calls made after an echo.
 
         An echo may be an offer, which a later turn carries out after the user says "Yes, please".
         """
@@ -162,10 +163,9 @@ class EchoFinder:
             self._add_source(Source(row, {MESSAGE_VERSION: frozenset(claims)}))
 
     async def search(self, limit: int, period: range = ALL_TIMES) -> None:
-        """Transitively find the echoes of the sources added since the last search, stopping above `limit`.
+        """Find the echoes of any new sources, then their echoes, and so on. Stop once there are more than `limit`.
 
-        Only answers within `period` (µs) count as having been given these sources, but their echoes are followed beyond
-        it.
+        `period` (µs) only limits the first round of answers that were given these sources.
         """
         echo_count = 0
         while self._waiting:
@@ -210,7 +210,7 @@ class EchoFinder:
         return answer.is_echo and not repeated_before
 
     async def _compare_answer(self, answer: Answer, reading: Reading) -> None:
-        """Record an answer's matches with the claims that it saw and is not already known to repeat."""
+        """Compare an answer with the claims that it saw, skipping those that it is already known to repeat."""
         text = self._texts.get(answer.row["id"])
         for margins, seen in reading.claims.items():
             claims = (seen - answer.claims) if answer.claims else seen  # Avoid copying a large set for each message.

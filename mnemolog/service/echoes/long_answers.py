@@ -21,7 +21,7 @@ _CHUNKS_PER_CLAIM = 2
 
 
 class ChunkIndex:
-    """Indexes the first sentences that contain each word of an answer, and the first chunk with each number."""
+    """An index from an answer's words to the first sentences that contain them, and from its numbers to chunks."""
 
     def __init__(self, chunks: Sequence[ParsedAnswer]) -> None:
         self._language = chunks[0].language
@@ -46,7 +46,6 @@ class ChunkIndex:
         return list(dict.fromkeys([*repeating[:_CHUNKS_PER_CLAIM], *confirming[:1], *with_figure]))
 
     def _rank_chunks(self, claim: Claim, words: AbstractSet[str], word_counts: WordCounts) -> list[ParsedAnswer]:
-        """Return the chunks that contain any of the words, ranked by the weight of the words in their best sentence."""
         weights = {
             word: max(0.0, word_counts.measure_rarity(word, self._language) - claim.common_rarity)
             for word in words

@@ -21,7 +21,7 @@ from mnemolog.projections.words.splitting import is_unspaced
 _UNLISTED_RARITY = 5.75
 """The rarity of a word that is not in its language's list."""
 _MAX_LISTED_RARITY = 5.0
-"""Rarer words are treated as unlisted, so that fewer one-word echoes such as "poker" are missed in long answers."""
+"""Rarer words are treated as unlisted. This helps to detect one-word echoes, such as "poker", in long answers."""
 _MAX_READ_RARITY = 5.5
 """Lists are read beyond that limit, because the frequencies of a word's forms are added together."""
 _MAX_RARITY = 10.0
@@ -40,7 +40,7 @@ _SAMPLED_CHARACTERS = 2_000
 
 
 class WordCounts:
-    """How often each word appears in a user's messages. Words such as their project or town are common there."""
+    """Counts the words in a user's messages, to find those that the user often writes, such as their town."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
@@ -52,7 +52,7 @@ class WordCounts:
         self._count_words(find_content_words(text))
 
     def add_later(self, text: str, conversation: str) -> None:
-        """Count a message that may ask about the claim.
+        """Count the words of a later message, which may be asking about the claim.
 
         Each word counts once per conversation, and numbers are ignored.
         """
@@ -77,7 +77,7 @@ def detect_language(texts: Iterable[str]) -> str:
 
 
 def find_markers(texts: Iterable[str]) -> set[str]:
-    """Return the words near the start of the texts that are among the most common in any language."""
+    """Return the common words at the start of the texts, which can be used to detect their language."""
     markers = _load_markers()
     return {word for text in texts for word in split_plain(text[:_SAMPLED_CHARACTERS]) if word in markers}
 
@@ -134,7 +134,6 @@ def list_commonest_words() -> list[str]:
 
 @cache
 def _load_rarities(language: str) -> dict[str, float]:
-    """Return the rarities of a language's content words, and of its characters if it has no spaces."""
     frequencies: dict[str, float] = defaultdict(float)
     for entry, rarity in _read_list(language):
         characters = entry if is_unspaced(entry) else ""
@@ -146,7 +145,6 @@ def _load_rarities(language: str) -> dict[str, float]:
 
 @cache
 def _load_markers() -> dict[str, dict[str, float]]:
-    """Return the most common words of all languages, each with its rarity by language."""
     markers: dict[str, dict[str, float]] = defaultdict(dict)
     for language in sorted(_find_lists()):
         for entry, rarity in islice(_read_list(language), _MARKER_WORDS):

@@ -2,8 +2,8 @@
 
 1. Turns that were given the source, including both the answer that records it and the turn's steps.
 2. All later messages in the source's conversation, because we don't record how much history a prompt had.
-3. Messages that an erased echo may have reached: later turns that were given something now erased, and messages after a
-   question whose regenerated answer was given the source.
+3. Messages that an erased echo may have influenced. These are later turns that were given something that is now erased,
+   and messages that follow a regenerated answer that was given the source.
 4. Tool results that contain the source's id, as search results do in any format.
 
 A *source* is a memory or message that is being undone or erased, and its *claims* are its sentences. An *echo* is a
@@ -37,7 +37,7 @@ ALL_TIMES = range(1 << 62)
 
 
 class Source(NamedTuple):
-    """A memory or message with its claims, by version. An echo has only the claims that it repeats."""
+    """A memory or message, and its claims by version. For an echo, only the repeated claims are included."""
 
     row: MemoryRow | MessageRow
     claims: Mapping[int, frozenset[Claim]]
@@ -45,9 +45,10 @@ class Source(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """A message, the `claims` to compare it with at each margin, and the sources that it records as given.
+    """A message to check, and the `claims` to compare it with at each margin.
 
-    `copied` contains the claims of search hits that a tool returned, which don't need to be compared.
+    `given_ids` lists the sources that were in its prompt. `copied` holds the claims from search hits that a tool
+    returned, which need no comparison.
     """
 
     row: MessageRow
@@ -62,14 +63,17 @@ class _TurnKey(NamedTuple):
 
 
 class _Orphan(NamedTuple):
-    """An answer that was given texts that are now erased. The newest was written no later than `written_at` (µs)."""
+    """An answer whose prompt contained texts that are now erased. All were written by `written_at` (µs)."""
 
     answer: MessageRow
     written_at: int
 
 
 class _Start(NamedTuple):
-    """A message after which a conversation may repeat claims. If `has_said` is false, a lost answer stated them."""
+    """The point in a conversation after which claims may be repeated.
+
+    If `has_said` is false, the claims came from an answer that is gone, and not from `row`.
+    """
 
     row: MessageRow
     claims: AbstractSet[Claim]
@@ -78,7 +82,7 @@ class _Start(NamedTuple):
 
 @dataclass(slots=True)
 class _History:
-    """The claims seen so far while scanning a conversation, by turn, and those to compare at any distance."""
+    """The claims seen so far in a scan of a conversation. `distant` holds those that are compared at any distance."""
 
     by_turn: dict[int, set[Claim]] = field(default_factory=dict)
     distant: set[Claim] = field(default_factory=set)
@@ -96,7 +100,6 @@ class _History:
             self._turns_by_question[row["id"]] = self.turn
 
     def add_claims(self, row: MessageRow, claims: AbstractSet[Claim]) -> None:
-        """Record the claims of the current message."""
         self.by_turn.setdefault(self.turn, set()).update(claims)
         if "question" in row:
             self._turns_by_question.setdefault(row["question"], self.turn)
@@ -109,14 +112,14 @@ class _History:
         return {OWN_TURN: self.by_turn.get(turn, set()), NEAR: near, DISTANT: self.distant}
 
     def is_spent(self) -> bool:
-        """Return whether no later message needs to be compared with any of the claims."""
+        """Return whether the scan can stop, because no claim applies to later messages."""
         return not self.distant and self.turn > max(self.by_turn, default=-1) + NEAR_TURNS
 
 
 async def iterate_given(
     ports: Ports, tenant: str, row_filter: Filter, versions: Container[int], period: range
 ) -> AsyncGenerator[tuple[MessageRow, list[int]]]:
-    """Yield the messages in a period that were given `row_filter.given`, each with its matching `versions`."""
+    """Yield the messages whose prompts contained any of these `versions` of a source, with the versions used."""
     async for row in iterate_rows(ports.queries.messages, tenant, row_filter, PageEnd(period.start, "")):
         await asyncio.sleep(0)
         if row["created"] >= period.stop:
@@ -204,7 +207,7 @@ class Readers:
         return starts
 
     async def _list_given(self, sources: Collection[Source], period: range) -> list[Reading]:
-        """Return the messages that record any of the sources as given, each with the claims of those versions."""
+        """Find the messages whose prompts contained a source, each with the claims of the versions that it saw."""
         rows: dict[str, MessageRow] = {}
         claims: dict[str, set[Claim]] = defaultdict(set)
         given_ids: dict[str, set[str]] = defaultdict(set)
@@ -221,7 +224,7 @@ class Readers:
         return [Reading(row, {NEAR: claims[key]}, given_ids[key], copied[key]) for key, row in rows.items()]
 
     async def _list_naming_results(self, user: str, sources: Collection[Source], period: range) -> list[Reading]:
-        """Return a user's tool results that contain a source's id without recording it, such as a stored `repr`."""
+        """Find tool results that mention a source's id but do not list it in `given`, such as a stored `repr`."""
         by_id = {source.row["id"]: source for source in sources}
         after = PageEnd(max(period.start, min(source.row["created"] for source in sources)), "")
         readings = []
@@ -290,7 +293,7 @@ class Readers:
             count = ROWS_AT_ONCE
 
     async def _find_later(self, conversation: Filter, starts: Sequence[_Start]) -> AsyncIterator[Reading]:
-        """Yield the messages after the starts in one conversation, skipping comparisons made in earlier passes."""
+        """Yield a conversation's messages after `starts`, skipping comparisons that earlier passes already made."""
         starts_by_id: dict[str, list[_Start]] = defaultdict(list)
         for start in starts:
             starts_by_id[start.row["id"]].append(start)
@@ -330,7 +333,7 @@ class Readers:
                 history.distant.add(claim)
 
     async def _list_orphans(self, user: str, sources: Collection[Source]) -> list[Reading]:
-        """Return a user's answers that were given something now erased, each with the claims that predate it."""
+        """Pair each answer whose prompt contained erased text with the claims that this text may have repeated."""
         orphans = await self._find_orphans(user, since=min(source.row["created"] for source in sources))
 
         # The later the erased text was written, the more sources it may have repeated.
@@ -362,7 +365,6 @@ class Readers:
         return orphans
 
     async def _check_erased(self, ids: AbstractSet[str]) -> dict[str, bool]:
-        """Return for each id whether it is erased, meaning that no message or memory has this id."""
         missing_ids = ids - {row["id"] for row in await self._ports.provenance.read_messages(self._tenant, ids)}
         missing_ids -= {row["id"] for row in await self._ports.provenance.read_memories(self._tenant, missing_ids)}
         return {identifier: identifier in missing_ids for identifier in ids}
@@ -374,7 +376,6 @@ def make_filter(row: MessageRow) -> Filter:
 
 
 def _group_originals(sources: Collection[Source]) -> dict[str, list[Source]]:
-    """Return, by user, the sources that have claims and are not echoes."""
     originals = defaultdict(list)
     for source in sources:
         if not source.is_echo and any(source.claims.values()):
@@ -383,7 +384,7 @@ def _group_originals(sources: Collection[Source]) -> dict[str, list[Source]]:
 
 
 def _date_given(answer: MessageRow) -> dict[str, int]:
-    """Return the latest possible timestamp (µs) of each given text. An id only reveals the time of version 1."""
+    """Return an upper bound on when each recalled text was written (µs). An id only dates the first version."""
     return {
         given["id"]: time_in(given["id"]) + _MILLISECOND if given["version"] == 1 else answer["created"]
         for given in answer.get("given", ())

@@ -31,18 +31,18 @@ _POSSIBLE_SCORE = -1.0
 _NEIGHBOURS_SCORE = 1.0
 """The bonus for a sentence in which two words are adjacent, as they are in the claim."""
 _COVERAGE_SCORE = 0.5
-"""The bonus for a sentence that contains all of a claim's words. Partial coverage gets a proportional share."""
+"""The bonus for a sentence that contains all of a claim's words. Partial coverage earns a proportional share."""
 _PAIR_SIZE = 0.7
 """The size of a character pair, relative to a word. Pairs overlap, so a text has more pairs than words."""
 _COMMON_RARITY = 2.5
 _STOCK_RARITY = 2.75
-"""Assistants use stock phrases such as "All tests pass", so their words count less, and adjacency is ignored."""
+"""Assistants use stock phrases such as "All tests pass", so their words count for less, and adjacency is ignored."""
 _EVERYDAY_WEIGHT = 1.0
-"""The weight that shared words must exceed for a possible echo. "cancer" does, but "go" and "1" do not."""
+"""The minimum weight of the shared words in a possible echo. "cancer" exceeds it, but "go" and "1" do not."""
 _CONFIRMED_SHARE = 0.7
 _ASKED_SHARE = 0.8
 _ANSWERED_SHARE = 0.6
-"""The fractions that count as most of the claim, the question and the answer's sentence."""
+"""How much of the claim, the question and the answer's sentence must match for a confirmation."""
 _LEAST_SHARE = 0.3
 """An answer that covers less of a claim is about something else. "True." does not confirm "debug = True"."""
 _MAX_SHARE_WEIGHT = 3.25
@@ -52,7 +52,7 @@ _QUESTION_SAMPLE = 300
 _CLOSING_SENTENCES = 3
 """How many of an answer's last sentences can be part of a sign-off."""
 _FORMULA_WORDS = 3
-"""This many words shared only at the end may just be a common sign-off, such as "Don't hesitate to reach out"."""
+"""A match of this many words at the very end may just be a sign-off, such as "Don't hesitate to reach out"."""
 _QUOTE_SCORE = 2.0
 """The score for a literal repetition in a language without a word list. It counts as an echo at every margin."""
 _QUOTABLE_TEXT, _QUOTABLE_SENTENCE, _QUOTABLE_STOCK = 8, 20, 60
@@ -69,7 +69,7 @@ class Claim(NamedTuple):
     """Whether the sentence is too long to be a greeting or a stock phrase."""
     words: frozenset[str]
     size: float
-    """The length whose logarithm is subtracted from a score."""
+    """The claim's length, which is used to discount chance matches."""
     common_rarity: float
     """The baseline rarity. Only rarity above this level counts."""
     neighbours: frozenset[tuple[str, str]] = frozenset()
@@ -124,7 +124,9 @@ def list_claims(text: str, *, by_assistant: bool = False, current_text: str = ""
 
 
 def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = False) -> Iterator[Claim]:
-    """Yield the claims in a memory or message. User sentences are sized individually, and assistant ones together.
+    """Yield the claims in a memory or message.
+
+    A user's claim is sized by its own sentence, and an assistant's by the whole text.
 
     Sentences that are in the `current` text are skipped, and its words are not evidence on their own.
     """
@@ -156,9 +158,10 @@ def iterate_claims(text: str, current: CurrentText, *, by_assistant: bool = Fals
 
 
 def _narrow_claim(claim: Claim, current: CurrentText) -> Iterator[Claim]:
-    """Yield two claims for the wrong part of a claim: its words alone, and all of them in their original context.
+    """Narrow a claim to the words that the current text no longer contains.
 
-    The first matches "It is 410." The second matches a common number such as 8, which proves nothing on its own.
+    This yields two claims. One has only the wrong words, and matches "It is 410." The other keeps their context,
+    because a common number such as 8 proves nothing on its own.
     """
     if claim.words.isdisjoint(current.words):
         yield claim
@@ -176,7 +179,7 @@ def _narrow_claim(claim: Claim, current: CurrentText) -> Iterator[Claim]:
 
 
 class ParsedQuestion:
-    """Words that an answer may have taken from elsewhere: its question, and the user's `name`."""
+    """The words of a question and the user's `name`. An answer can use these without repeating a source."""
 
     def __init__(self, text: str, name: str) -> None:
         self.text = text
@@ -200,7 +203,7 @@ class ParsedQuestion:
 
 
 class ParsedAnswer:
-    """The sentences of an answer to a `question` from the user `name`. An answer's chunks share one question."""
+    """An answer, split into sentences. `name` is the user's name. All chunks of an answer share one `question`."""
 
     def __init__(self, text: str, question: str | ParsedQuestion, name: str = "") -> None:
         self.text = text
@@ -232,7 +235,7 @@ class ParsedAnswer:
     def find_matches(
         self, claims: Iterable[Claim], word_counts: WordCounts, margin: float = 0, chunks: int = 1
     ) -> Iterator[Match]:
-        """Yield a match for each sentence of the answer that possibly repeats a claim, and each confirmation.
+        """Yield a match for each sentence that may repeat or confirm a claim.
 
         If the text is one of several `chunks` of an answer, the length of the others also counts.
 
@@ -254,7 +257,7 @@ class ParsedAnswer:
                 yield Match(_POSSIBLE_SCORE, claim, figures)  # A number can be part of a word, as in "25mg".
 
     def has_rarest_word(self, claim: Claim) -> bool:
-        """Return whether the text contains a claim's rarest word, and so is not just asking about the claim."""
+        """Return whether the text contains a claim's rarest word. If not, it may only be asking about the claim."""
         shared = claim.words & self._words
         return bool(shared) and self._find_top_rarity(shared) == self._find_top_rarity(claim.words)
 
@@ -303,7 +306,7 @@ class ParsedAnswer:
     def _weigh_sentences(
         self, claim: Claim, word_counts: WordCounts, language: str, chunks: int
     ) -> list[tuple[int, dict[str, float], Match]]:
-        """Return the position, shared word weights and match of each sentence that scores high enough."""
+        """Score the sentences that share words with a claim, and return those that score high enough."""
         weights_by_place: dict[int, dict[str, float]] = defaultdict(dict)
         for word in claim.words & self._own_words:
             if (weight := word_counts.measure_rarity(word, language) - claim.common_rarity) > 0:
@@ -338,14 +341,14 @@ class ParsedAnswer:
     def _score_unlisted(
         self, place: int, claim: Claim, known: dict[str, float], guessed: dict[str, float], chunks: int
     ) -> Iterator[Match]:
-        """Yield a match from the `known` word weights, and a near miss that also includes the `guessed` ones."""
+        """Yield a match based on the `known` weights, and a near miss that also uses the `guessed` ones."""
         if known and (match := self._score_sentence(place, claim, known, chunks)):
             yield match
         if guessed and (match := self._score_sentence(place, claim, known | guessed, chunks)):
             yield match._replace(lacks_list=True)
 
     def _choose_language(self, source: Sentence) -> str:
-        """Return the answer's language, also using the claim to detect it if the answer fits no word list."""
+        """Return the answer's language. If the answer fits no word list, the claim is used as extra evidence."""
         if self._has_listed_language:
             return self.language
         if source.text not in self._languages:
@@ -368,7 +371,7 @@ class ParsedAnswer:
         return frozenset(word for word in words if not has_listed_script(word))
 
     def _find_confirmations(self, claim: Claim, word_counts: WordCounts) -> Iterator[tuple[int, Match]]:
-        """Yield the position and match of each sentence that fully or nearly states a claim in the question's words."""
+        """Yield the sentences that confirm a claim, or nearly do, using words from the question."""
         predicate = claim.predicate - self._name_words
         repeated_words = predicate & self.question.words & self._words
         shared_by_place: dict[int, set[str]] = defaultdict(set)
@@ -386,7 +389,10 @@ class ParsedAnswer:
                 yield place, match
 
     def _match_partly(self, place: int, claim: Claim, predicate: frozenset[str], words: frozenset[str]) -> Match | None:
-        """Judge a sentence with only some of a predicate's `words`. Return a confirmation, a near miss, or None."""
+        """Check a sentence that contains only part of a claim's predicate.
+
+        Return a confirmation, a near miss or None.
+        """
         share = self._measure_share(words, predicate)
         if share < _LEAST_SHARE:
             return None
@@ -442,7 +448,6 @@ def _read_sentences(text: str) -> dict[str, frozenset[str]]:
 
 
 def _iterate_sentences(text: str) -> Iterator[tuple[str, frozenset[str]]]:
-    """Yield each distinct sentence that has content words, along with those words."""
     for sentence in dict.fromkeys(split_sentences(text)):
         if words := frozenset(find_content_words(sentence)):
             yield sentence, words

@@ -17,9 +17,10 @@ from mnemolog.service.echoes.rarity import get_listed_rarity, is_commonest, list
 
 
 class _Odds(NamedTuple):
-    """The log odds that a text is in a language, given a word that is `common` or `rare` in that language's list.
+    """The log odds that a text is in a language, depending on how one of its words is listed.
 
-    `english` is for a word that only the English list has, and `unknown` for one that neither has.
+    `common` and `rare` apply to words in the language's list. `english` applies to words that are only in the English
+    list, and `unknown` to words in neither.
     """
 
     common: float
@@ -54,7 +55,10 @@ _SAMPLED_CHARACTERS = 1_000
 _LETTER_WEIGHT = 0.4
 """The maximum weight per letter for a word of unknown rarity."""
 _RUN_CHARACTERS = 5
-"""In a script without spaces, two texts must share this many consecutive characters, or all of a shorter run."""
+"""The number of consecutive characters that two texts must share in an unspaced script.
+
+Shorter runs must match fully.
+"""
 
 
 def has_listed_script(word: str) -> bool:
@@ -78,7 +82,7 @@ class LanguageFit:
         self._prior = _ENGLISH_ODDS if language == "en" else 0
         self._odds: dict[str, float] = {}
         for word in dict.fromkeys(find_words(normalize_text(text[:_SAMPLED_CHARACTERS]))):
-            if is_unspaced(word):  # A run has several words.
+            if is_unspaced(word):  # An unspaced run contains several words.
                 self._odds[word] = len(word) if has_listed_script(word) else -len(word)
             elif not any(map(str.isdigit, word)):
                 content_word = next(iter(find_content_words(word)), None)
@@ -89,7 +93,7 @@ class LanguageFit:
         return self._add_odds(self._odds, shared_words) >= _CLEAR_ODDS
 
     def is_likely_with(self, other: LanguageFit, shared_words: Container[str]) -> bool:
-        """Return whether either of two texts is clearly in the language, or both together are more likely than not."""
+        """Return whether two texts are probably in this language, either on their own or taken together."""
         is_likely = self._add_odds(self._odds | other._odds, shared_words) >= 0
         return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
 

@@ -6,7 +6,10 @@ from mnemolog.service.models import ResultModel
 
 
 class ErasureCounts(ResultModel):
-    """Counts: agents with a person's data, spaces, sessions outside these, events in others' sessions, credentials.
+    """The amount of data in an erasure.
+
+    `agents` counts the agents with data about the user. `sessions` counts those outside the erased spaces, and `events`
+    those in other users' sessions.
 
     A person's erasure also counts their named sessions, and the events in those.
     """

@@ -32,7 +32,7 @@ from mnemolog.service.errors import ServiceError, rejection_error
 
 _BACKLOG_PART = "backlog"  # gives a backlog's record its own command id under the call's idempotency key
 NOBODY = "(the whole tenant)"
-"""The user of an erasure that is not about a person."""
+"""The placeholder user name for erasures that are not about a person."""
 
 
 class ErasureRecorder:
@@ -81,7 +81,7 @@ class ErasureRecorder:
     async def send_erasure(
         self, ctx: Context, command_ends: CommandEnds, command: Command, noun: str, **names: str
     ) -> Accepted | str:
-        """Send an erasure command, and schedule the erasure of the inbox records that match `names` (see `Backlog`).
+        """Send an erasure command, and schedule the erasure of any matching records in the inbox (see `Backlog`).
 
         Return the outcome, or the erasure's id if nothing is stored yet but records may arrive. Raises ServiceError.
         """
@@ -98,7 +98,6 @@ class ErasureRecorder:
     async def _find_backlog(
         self, ctx: Context, command_ends: CommandEnds, **names: str
     ) -> tuple[Extent, Backlog] | None:
-        """Return the extent and the backlog to record for these names, or None if there is no backlog."""
         backlog = await self._backlogs.take(**names)
         if backlog is None:
             return None

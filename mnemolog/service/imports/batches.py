@@ -61,5 +61,4 @@ def split_batches(writes: Sequence[Write]) -> Iterator[list[Write]]:
 
 
 def _list_given_ids(write: Write) -> set[str]:
-    """Return the ids of the memories and messages that were in the prompt of an imported answer."""
     return {given.id for step in write.steps if isinstance(step.fact, Said) for given in step.fact.given or ()}

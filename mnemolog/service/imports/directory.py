@@ -4,8 +4,8 @@
    sees changes and erasures.
 2. It is cached briefly after a part. The next part reads only the rows stored since, by any gateway.
 
-A *fingerprint* is the bits that an exported id shares with its local one (`ids.py`). A *part* is the portion of an
-export in one request.
+A *fingerprint* consists of the bits that an exported id shares with its local id (`ids.py`). A *part* is the portion of
+an export that is sent in one request.
 """
 
 from __future__ import annotations
@@ -71,8 +71,8 @@ class Directory:
     async def read_records(self) -> None:
         """Index the new memories and messages.
 
-        One command can store both kinds, so they are read alternately until none of its facts can be missing, for at
-        most `_MAX_PASSES` passes.
+        One command can store both kinds, so we alternate between them until nothing new appears, up to `_MAX_PASSES`
+        times.
         """
         await self._read_memories()
         for _ in range(_MAX_PASSES):
@@ -139,7 +139,6 @@ class Directories:
             self._take(next(iter(self._kept)))
 
     def _take(self, person: tuple[str, str]) -> Directory | None:
-        """Remove a user's directory from the cache, and return it."""
         if person not in self._kept:
             return None
         directory, timer = self._kept.pop(person)

@@ -1,7 +1,7 @@
 """The ids of imported entities.
 
-1. A new id keeps the last bits of the exported id, its fingerprint. By the fingerprint, an import recognizes an entity
-   that it stored before, even if that has changed since, or has come back through a third deployment.
+1. A new id keeps the last bits of the exported id as its *fingerprint*. This lets an import recognize an entity that it
+   stored before, even if the entity has since changed or passed through a third deployment.
 2. An exported reference resolves only to the user's own entities. If its target is gone, it becomes an unused id. So
    a forged export can neither expose another user's message nor link to that user's memories.
 """
@@ -60,7 +60,7 @@ class OwnerIds:
     """Translates the ids of one agent's data about the user."""
 
     def __init__(self, tenant: str, agent: str, user: str, person_ids: dict[int, str]) -> None:
-        """`person_ids` is shared by the user's agents, and collects the ids of all of them by fingerprint."""
+        """`person_ids` maps fingerprints to ids, and is shared by all of the user's agents."""
         self._person_ids = person_ids
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
@@ -69,7 +69,7 @@ class OwnerIds:
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
         self._unused_milliseconds = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
 
-        # Local ids and names by fingerprint; for a piece, by `_identify_piece`.
+        # Local ids and names, keyed by fingerprint. Pieces are keyed by `_identify_piece`.
         self._ids: dict[int, str] = {}
         self._pieces: dict[tuple[int, str], str] = {}
         self._lineages: dict[int, str] = {}

@@ -21,7 +21,7 @@ Kind = Literal["memories", "messages", "spaces", "sessions", "events"]
 
 
 class ImportRequest(RequestModel):
-    """A person's export, or the next part of one. `user` gets the data, whomever the export names."""
+    """A user's export, or the next part of one. The data is imported for `user`, whichever user the export names."""
 
     user: Identifier
     export: PersonExport
@@ -33,7 +33,7 @@ class ImportRequest(RequestModel):
 
 
 class Imported(ResultModel):
-    """The counts of added items. `kept` items differ from the export, and stay as they are here.
+    """The number of items added. `kept` counts the items that differ from the export and were left unchanged.
 
     `problems` lists the items that could not be stored. Send `taken_back` in the request with the next part.
     """
@@ -49,7 +49,7 @@ class Imported(ResultModel):
 
 
 class Write(NamedTuple):
-    """The steps of one entity, which are stored atomically. `adds` is its kind if it is new. Errors use `label`."""
+    """The steps that store one entity atomically. `adds` is its kind if it is new, and `label` names it in errors."""
 
     target: Owner | InSpace
     steps: Sequence[ImportStep] | Sequence[SpaceStep]

@@ -1,7 +1,7 @@
 """Retire the stored memories that a newer export has retracted.
 
-A memory's own history usually includes its retirement, unless the memory was erased at the source, or pinned or tagged
-at the destination. It is then found through the request to forget, or the verdict on its message.
+A memory's history usually includes its retirement. It does not if the memory was erased at the source, or was pinned or
+tagged at the destination. Such memories are found through the request to forget, or the verdict on their message.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from mnemolog.service.verdicts import make_state
 
 
 def select_retracted(new: ExportedMemory, stored: Iterable[MemoryRow]) -> list[MemoryRow]:
-    """Return the earlier members of a new memory's lineages that are still current, if it is a retraction."""
+    """If a new memory is a retraction, return the earlier memories that it retracts and that are still current."""
     if new.learned is None or new.learned.kind != "retraction" or new.retired == "undone":
         return []
 

@@ -17,7 +17,7 @@ from mnemolog.service.ports import Ports
 from mnemolog.service.turns.pairs import read_answers
 
 _ARRIVAL_MICROSECONDS = 2
-"""The facts of one command are a microsecond apart: here a message, its reading and its withdrawal."""
+"""The facts of one command are a microsecond apart. An imported message has up to three of them."""
 
 
 class WithdrawalFinder:
@@ -33,7 +33,7 @@ class WithdrawalFinder:
         if exported.withdrawn == bool(stored.get("withdrawn")):
             return None
 
-        source_undo = exported.undo or exported.group  # without an exported undo, one is derived from the conversation
+        source_undo = exported.undo or exported.group  # without an undo id, derive one from the conversation
         last_undo = stored.get("undo") or ""
         if exported.withdrawn:
             # Do not withdraw it again if this undo was reversed here, or was imported by a release up to 0.6.0.
@@ -50,14 +50,17 @@ class WithdrawalFinder:
         return Withdrawal(change="withdrawn" if exported.withdrawn else "reinstated", undo=undo)
 
     async def find_replaced(self, answer: ExportedMessage, question: MessageRow) -> list[MessageRow]:
-        """Return the imported answers to a question that were said before its first answer in the export."""
+        """Return the previously imported answers to a question that are older than `answer`, which replaced them."""
         rows = await read_answers(self._ports, self._tenant, question)
         said_at = from_text(answer.created)
         # `said` is an imported message's original time, as opposed to when it was stored.
         return [row for row in rows if "said" in row and row["said"] < said_at and not row.get("withdrawn")]
 
     async def _is_imported(self, undo: str, stored: MessageRow) -> bool:
-        """Return whether an undo was imported. Up to 0.6.0, this is only known if the message arrived withdrawn."""
+        """Return whether an undo was imported.
+
+        Releases up to 0.6.0 did not mark this, so we check when it was stored.
+        """
         if is_imported_undo(undo):
             return True
         undone_at = await self._ports.provenance.find_undo_time(self._tenant, undo, stored)

@@ -70,7 +70,7 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
 
 
 def _choose_link(repeat: Match | None, outdated: Sequence[Source]) -> Link:
-    """Link a sentence to a text that it fully repeats, or else one that it outdates, or else one that says more."""
+    """Choose a sentence's link. Prefer a text that it fully repeats, then one that it outdates, then a fuller one."""
     if repeat and repeat.relation == "repeats":
         return _make_link(repeat.source, twins=outdated, repeats=True)
     if outdated:
@@ -88,7 +88,7 @@ def _find_repeat(matches: Sequence[Match], kind: Kind, sentences: Sequence[Extra
 
 
 def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:
-    """Limit how a repeat is linked, so that the confirmed text of the two stays current.
+    """Restrict a repeat between different kinds of memory, so that the confirmed one stays current.
 
     Pasted text that repeats a wish must not end or extend it, and a fact must not hide a new wish.
     """
@@ -101,7 +101,10 @@ def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentenc
 
 
 def _rank_for_lineage(source: Source) -> tuple[bool, bool, int]:
-    """Rank the texts that a sentence outdates. It joins the best one's lineage, which regains its pin after an undo."""
+    """Rank the texts that a sentence outdates.
+
+    The sentence joins the lineage of the highest one, so that an undo can restore its pin.
+    """
     # A pinned memory ranks highest, then an earlier sentence, then any other memory. Among equals, the newest wins.
     if isinstance(source, int):
         return False, True, source

@@ -39,7 +39,6 @@ async def take_turns(due: Owners[_Job], find_more: Callable[[], Awaitable[Owners
 
 
 def _take_next(queues: dict[str, dict[str, deque[_Job]]]) -> _Job:
-    """Take the first tenant's first user's next job, and move both to the back of their queues."""
     tenant = next(iter(queues))
     users = queues.pop(tenant)
     user = next(iter(users))

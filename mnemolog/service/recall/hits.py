@@ -24,13 +24,13 @@ class QueryHits(NamedTuple):
 
     text: str
     gain: float
-    """Added to the scores of the messages when searches are merged."""
+    """A bonus that is added to the messages' scores when searches are merged."""
     memories: list[RankedMemory]
     shared: list[RankedMemory]
     messages: list[RankedMessage]
     missing: int
     unasked: list[RankedMessage]
-    """Statements and recent messages."""
+    """Messages that are included without matching the query: the user's statements, and recent messages."""
 
 
 class Hits(NamedTuple):

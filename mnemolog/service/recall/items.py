@@ -22,7 +22,7 @@ Corrections = Mapping[str, Sequence[MemoryRow]]
 
 
 def make_candidates(hits: Hits, corrections: Corrections, searches: Sequence[QueryHits], turn: str) -> Candidates:
-    """Return a candidate line for each hit, along with the query used to cut long texts."""
+    """Convert the hits to candidate lines. Each line keeps the query that found it, for choosing a passage."""
     found_by = _map_queries(searches)
     memories = [_make_memory_line(hit.memory, hit.score, found_by[get_hit_id(hit)]) for hit in hits.memories]
     messages: dict[Source, list[ContextLine]] = {"match": [], "statement": [], "ending": [], "recent": []}

@@ -66,7 +66,7 @@ def make_look_up(question: MessageQuestion, known_ids: Collection[str], taken_pl
 async def list_questions(
     queries: StoreQueries, scope: Scope, request: ContextRequest, question: MessageQuestion, now: int
 ) -> list[MessageQuestion]:
-    """Return the searches for a turn. Only the first adds unasked messages, and the others add a few hits each."""
+    """Return the searches to run for a turn. The first is the main one, and the others each add a few hits."""
     if request.sparing:  # The model still has the contexts of its earlier turns.
         return await _list_sparing(queries, scope, request, question)
 
@@ -80,7 +80,7 @@ async def list_questions(
     if threads:
         first = _ask_about(question, threads[0])
     elif statements and question.text:
-        # Small talk is not searched for, but still gets the unasked messages.
+        # Don't search for small talk, but still include statements and recent messages.
         first = replace(question, is_greeting=True, with_shared=False)
     else:
         return []
@@ -112,7 +112,7 @@ def _keep_if_searched(request: ContextRequest, turn: str) -> list[str]:
 
 
 def _list_threads(earlier: list[str], own: list[str]) -> list[list[str]]:
-    """Return the turns of each query: the turn, the earlier request that it may continue, and the whole thread.
+    """Group the turns into queries: the current turn, the earlier request that it may continue, and the whole thread.
 
     The request is also searched on its own, because a few replies would drown it out.
     """

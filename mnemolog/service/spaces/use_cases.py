@@ -70,6 +70,6 @@ async def read_space(ports: Ports, ctx: Context, identifier: str) -> SpaceRow:
 
 
 async def locate_space(ports: Ports, ctx: Context, identifier: str) -> InSpace:
-    """Return a space as a command target. If a person names another's space, the sequencer rejects the command."""
+    """Build the command target for a space. If it belongs to another user, the sequencer will reject the command."""
     user = ctx.principal.user
     return InSpace(space=identifier, user=(await read_space(ports, ctx, identifier))["user"] if user is None else user)

@@ -1,4 +1,4 @@
-"""Keep a conversation in step with the history that a client keeps.
+"""Keep a stored conversation in sync with a client's own history.
 
 A *ref* is the client's own id for a message, and a *place* is the message's index in the history. A *sync marker*
 records that a ref was stored, and outlives the message (`domain/chat/refs.py`). Each message is in one of four states:
@@ -39,8 +39,8 @@ from mnemolog.service.turns.models import HeldMessage, HeldState, State
 from mnemolog.service.turns.sync_markers import HistoryMarkers
 
 _SPARE_MESSAGES, _ROWS_FOR_A_MESSAGE = 20, 10
-"""Each end of a conversation is read up to twice the history's length plus a margin, or ten times that with steps."""
-_END_BYTES = 16 << 20  # the most that is read of each end
+"""Limits for reading each end of a conversation: spare messages beyond twice the history, and rows per message."""
+_END_BYTES = 16 << 20  # the maximum to read from each end
 
 
 class ClientHistory:
@@ -60,9 +60,9 @@ class ClientHistory:
         self._messages = messages
         self._markers = HistoryMarkers(ports, self._ctx, chat, [message.ref for message in messages])
         self._hidden_by: dict[int, int] = {}
-        """For each reply that is gone with its turn, the place of the gone message that caused this."""
+        """Maps each reply that is gone because of its turn to the place of the message that caused it."""
         self._follow_ups: set[int] = set()
-        """The places of new replies in turns that have merely expired. They are not gone with their turn."""
+        """The places of new replies in turns that merely expired. These replies do not count as gone."""
         self.rows: list[MessageRow] = []
         """The stored messages that were compared, in the order of turns."""
         # Both have one element for each client message.
@@ -96,9 +96,9 @@ class ClientHistory:
         ]
 
     async def read_rows(self) -> None:
-        """Read both ends of the conversation, and the other messages whose refs the history has."""
+        """Read both ends of the conversation, plus any other messages that the history refers to."""
         last_rows = await self._read_end(newest_first=True)
-        # If that read has reached the message with the number 0, it has the whole conversation.
+        # If we reached message 0, we already have the whole conversation.
         first_rows = await self._read_end(newest_first=False) if last_rows and last_rows[-1]["number"] else []
         rows = {row["id"]: row for row in (*first_rows, *last_rows)}
 
@@ -117,9 +117,9 @@ class ClientHistory:
         return [row for row, state in zip(self.matches, self.states, strict=True) if row and state in states]
 
     def hide_extended_answers(self) -> None:
-        """Count an unknown answer as gone if it contains a withdrawn answer to its question.
+        """Mark an unknown answer as gone if it contains a withdrawn answer to the same question.
 
-        A program may join an answer with its continuation, or add to it, so that it equals no stored message.
+        A program may extend an answer, or join it with its continuation, so that it no longer matches exactly.
         """
         withdrawn_answers: dict[str, list[str]] = {}
         for row in self.rows:
@@ -140,7 +140,7 @@ class ClientHistory:
         self._hide_unknown_replies()
 
     async def reinstate(self, returned: Sequence[MessageRow]) -> None:
-        """Reinstate the branches of abandoned matches. Those that stay withdrawn as echoes of an undo count as gone."""
+        """Reinstate the branches that the client has returned to. Messages that echo undone content stay gone."""
         echo_ids = await reinstate(self._ports, self._ctx, returned)
         for place, row in enumerate(self.matches):
             if row and row["id"] in echo_ids:
@@ -172,7 +172,7 @@ class ClientHistory:
                 self._hide_unknown_replies()
 
     async def _keep_markers(self) -> None:
-        """Store the missing markers of the client messages that are stored or gone, however they were matched."""
+        """Store a sync marker for every known client message that lacks one."""
         wanted = {
             place: self._make_marker(place)
             for place, (message, row) in enumerate(zip(self._messages, self.matches, strict=True))
@@ -186,7 +186,10 @@ class ClientHistory:
             await self._markers.store_missing(wanted)
 
     async def _collect_gone_texts(self, end: int) -> dict[str, str]:
-        """Return, by message id, the texts before a place that a new reply may not repeat unless they have expired."""
+        """Return the texts of the gone messages before `end`, which a new reply must not repeat.
+
+        Expired ones are omitted.
+        """
         texts: dict[str, str] = {}
         expirable_ids: set[str] = set()
         for place, (message, row) in enumerate(zip(self._messages[:end], self.matches, strict=False)):
@@ -203,7 +206,7 @@ class ClientHistory:
         return {identifier: text for identifier, text in texts.items() if identifier not in self._markers.expired_ids}
 
     async def _find_follow_ups(self) -> None:
-        """Count a reply as unknown again if it is new, and is gone only because its turn has expired."""
+        """Find new replies that were only marked as gone because their turn expired, and mark them unknown again."""
         for place in sorted(self._hidden_by):
             ids = self._list_expirable_ids(place)
             if ids and self._is_newer_than_its_turn(place) and await self._markers.have_expired(ids):
@@ -227,7 +230,10 @@ class ClientHistory:
         return bool(known_places) and known_places[-1] < place
 
     def _list_expirable_ids(self, place: int) -> list[str]:
-        """Return the ids whose expiry would explain why a message is gone. An empty list means that it was removed."""
+        """Return the ids to check to see whether a message is gone because it expired.
+
+        The list is empty if it was removed.
+        """
         cause = self._hidden_by.get(place, place)
         return [] if self.matches[cause] else self._markers.list_expirable_ids(cause)
 
@@ -263,7 +269,7 @@ class ClientHistory:
         return rows
 
     def _hide_unknown_replies(self) -> None:
-        """Count the unknown replies to a gone question as gone, and the unknown steps of a gone answer."""
+        """Mark unknown replies as gone if their question is gone, and unknown steps if their answer is."""
         starts = [place for place, message in enumerate(self._messages) if _is_question(message)]
         for start, stop in zip([0, *starts], [*starts, len(self._messages)], strict=True):  # turn by turn
             gone_places = [place for place in range(start, stop) if self.states[place] == "gone"]
@@ -338,7 +344,10 @@ class ClientHistory:
 
 
 async def discard_refs(ports: Ports, ctx: Context, chat: Filter, refs: Sequence[str]) -> None:
-    """Abandon the messages with these refs. A history that has lost its first turn shows no fork by itself."""
+    """Abandon the messages with these refs.
+
+    This is needed because losing its first turn leaves no fork in a history.
+    """
     found = await HistoryMarkers(ports, ctx, chat, refs).find_rows(refs)
     rows = [row for rows in found for row in rows if row["group"] == chat.group and not row.get("withdrawn")]
     await abandon(ports, _drop_key(ctx), rows)
@@ -360,9 +369,9 @@ def tolerate_spent_branches() -> Iterator[None]:
 
 
 def _find_near_undo(rows: Sequence[MessageRow]) -> set[str]:
-    """Return the ids of the messages that no live question separates from an undone one.
+    """Return the ids of the messages next to an undone question, with no live question in between.
 
-    An undo passes over abandoned messages, but selects a period. So only these may be part of it.
+    An undo skips abandoned messages, but covers a continuous period, so only these messages can fall within it.
     """
     runs: list[list[MessageRow]] = [[]]
     for row in sorted(rows, key=lambda row: row["number"]):
@@ -385,7 +394,6 @@ def _find_state(message: HeldMessage, row: MessageRow | None, undone_ids: set[st
 
 
 def _is_question(message: HeldMessage) -> bool:
-    """Return whether a client message begins a turn."""
     return message.role == "user" and message.text != NO_WORDS
 
 

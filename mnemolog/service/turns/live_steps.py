@@ -1,8 +1,8 @@
 """Cache which steps of a long turn are live, so that the check of each new step need not read them all again.
 
-Only a fact of its conversation withdraws or erases a step without its question. A new message's version counts all
-facts of the conversation, and its number only the messages. If their difference is unchanged, nothing was withdrawn or
-erased.
+A step can only be withdrawn or erased without its question by a fact in its conversation. A new message's version
+counts all such facts, while its number only counts messages. If the difference between the two is unchanged, nothing
+was withdrawn or erased.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ async def drop_live_steps(
 ) -> dict[str, str | None]:
     """Return `texts` without the turn's live steps.
 
-    Call it after a write. `changes` is the number of the conversation's earlier facts that have added no message.
+    Call this after a write. `changes` is the number of earlier facts in the conversation that did not add a message.
     """
     known_ids = _live_ids.get((question_id, changes), frozenset())
     # Ids begin with a timestamp, so these were stored after the question.

@@ -1,6 +1,7 @@
 """Turn the entries that `window.py` has chosen into a prompt's lines, with labels before the questions.
 
-A label such as `[2026-03-01] [from Odile]` has a date after a pause, and a name if there are several speakers.
+A label looks like `[2026-03-01] [from Odile]`. The date appears after a pause, and the name if there are several
+speakers.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from mnemolog.service.turns.window import PAUSE, Choice, Entry, format_name, get
 def list_lines(
     choice: Choice, now: datetime | None, speaker: str | None = None, *, is_for_person: bool = False
 ) -> tuple[list[Line], str]:
-    """Return the lines of the prompt, and the label of the new question, which `speaker` has asked.
+    """Return the prompt's lines, and a label for the new question from `speaker`.
 
-    With `now`, a pause adds dates in its zone. A person's system message is an instruction only if the prompt
-    `is_for_person`, that is, for the person's own credential.
+    If `now` is given, dates in its time zone are added after pauses. A system message that a user wrote only counts as
+    an instruction if `is_for_person` is true, meaning that the prompt is for that user's own credential.
     """
     entries = [*choice.opening, *choice.end]
     questions = [entry for entry in entries if entry.is_question]
@@ -66,6 +67,6 @@ def _list_dates(questions: Sequence[Entry], now: datetime | None) -> list[str]:
 
 
 def _list_names(speakers: Sequence[str | None]) -> list[str]:
-    """Return a label such as `[from Odile]` for each named speaker, or only "" unless there are several names."""
+    """Return a label such as `[from Odile]` for each speaker. The labels are empty unless there are several names."""
     are_several = len(set(filter(None, speakers))) > 1
     return [format_name(name) if name and are_several else "" for name in speakers]

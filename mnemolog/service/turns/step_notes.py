@@ -24,7 +24,7 @@ _HEAD_LINES = 2
 
 
 def make_digest(context: TurnContext, hidden_places: Iterable[int]) -> str:
-    """Return a digest of the route's changes to a request. It outlives erasures, so it includes no recalled text."""
+    """Hash the changes that we made to a request. The digest outlives erasures, so it covers no recalled text."""
     head = context.text.split("\n")[:_HEAD_LINES]
     items = [f"{item.id} {item.version} {len(item.text)}" for item in context.items]
     return proposal_id("context", *head, str(len(context.text)), *items, *map(str, hidden_places))
@@ -37,7 +37,7 @@ def make_note(reply_metadata: Mapping[str, Any] | None, digest: str) -> Json:
 
 
 def find_digests(dialogue: Dialogue, question: MessageRow, rows: Sequence[MessageRow]) -> dict[int, str | None]:
-    """Return the digest of each reply after the question, or None if unknown, by its index in the request."""
+    """Map the index of each reply after the question to its digest, or to None if that is unknown."""
     noted: dict[str | None, str] = {}
     for row in rows:
         match read_metadata(row, STEP_NOTE):

@@ -1,6 +1,6 @@
 """Store the steps of a turn idempotently: replies with calls, and results.
 
-A step's key part (see `replies.py`) is made of its role, its calls' ids, and a count of earlier steps with the same.
+A step's key part (see `replies.py`) combines its role, its call ids, and the number of earlier steps that share both.
 `turn.run` stores its replies with calls through `moves.py` instead.
 
 A step of a long turn reads only the last replies, and leaves it to the sequencer to recognize a retry. The whole turn
@@ -49,7 +49,7 @@ _SHORT_TURN_ROWS, _LAST_REPLIES = 12, 2
 
 
 class StepWriter:
-    """Stores the steps of one question's turn. Each is checked against the `texts` that its model had."""
+    """Stores the steps of one turn, and checks each against the `texts` in the model's prompt."""
 
     def __init__(self, ports: Ports, ctx: Context, question: MessageRow, texts: Texts | None = None) -> None:
         self._ports = ports
@@ -59,7 +59,7 @@ class StepWriter:
         self._replies = Replies(ports, ctx, question, texts)
 
     async def store_call(self, reply: NewAnswer, answer_part: str) -> Message:
-        """Store a reply with calls. It comes back withdrawn if the turn already has its answer."""
+        """Store a reply with tool calls. If the turn already has an answer, the reply is withdrawn."""
         step = await self._find_or_store_call(reply)
         return step.model_copy(update={"withdrawn": True}) if await self.withdraw_if_ended(step, answer_part) else step
 
@@ -68,14 +68,14 @@ class StepWriter:
     ) -> list[Message]:
         """Store tool results, keyed by call id or tool name.
 
-        `is_whole` says that the model gets them uncut. Raises ServiceError if the turn has calls, and a key names none
-        of them.
+        `is_whole` means that the model receives them untruncated. Raises ServiceError if the turn has calls, and a key
+        matches none of them.
         """
         if real_result := await self._find_real_result(results):
             return [await self._replies.check_late(real_result)]
 
         replies = await self._read_short_turn()
-        if replies is None:  # a long turn: try without reading it, if each result is for exactly one recent call
+        if replies is None:  # Avoid reading a long turn if each result matches exactly one recent call.
             last_ids = Counter(call.id for call in _list_runnable_calls(await self._read_last_replies()))
             if all(last_ids[key] == 1 for key in results):
                 stored = await self._store_new_steps(self._make_results(results, failures, (), is_whole=is_whole))
@@ -101,8 +101,7 @@ class StepWriter:
         command_ids = {row.get("command") for row in await self._read_steps()}
         unfinished = []
         for call in calls:
-            # Find the first key part of this call's results that no stored row has. If that is spent, its row is
-            # erased.
+            # Find the first key part that has no stored result. If it was already used, that result was erased.
             parts = (_make_key_part("tool", nth, [call.id or call.name]) for nth in count())
             part = next(
                 part for part in parts if self._ports.bus.make_id(extend_key(self._ctx, part)) not in command_ids
@@ -143,7 +142,6 @@ class StepWriter:
     def _make_results(
         self, results: Mapping[str, str], failures: Mapping[str, Failure], names: Container[str], *, is_whole: bool
     ) -> list[NewAnswer]:
-        """Return a message for each result. Keys in `names` are tool names, and the others are call ids."""
         messages = []
         for key, text in results.items():
             marks: dict[str, Any] = {} if is_whole else {OWN_LIST: True}
@@ -156,7 +154,7 @@ class StepWriter:
     async def _find_or_store_call(self, reply: NewAnswer) -> Message:
         """Store a reply with calls, or return the one that an earlier attempt has stored."""
         replies = await self._read_short_turn()
-        # A long turn: try without reading it, if each call has an id that is not among the recent ones.
+        # Avoid reading a long turn if every call has an id that was not used recently.
         if replies is None:
             used_ids = {"", *(call.id for call in _list_runnable_calls(await self._read_last_replies()))}
             if used_ids.isdisjoint(call.id for call in extract_calls(reply.metadata)):
@@ -211,8 +209,8 @@ class StepWriter:
     ) -> list[Message]:
         """Store steps under a key part derived from their call ids, or return those that an earlier attempt stored.
 
-        Some servers restart their call numbering in each reply. So another step with the same ids takes the next part,
-        as does one that equals a step in `done_ids`.
+        Some servers restart their call numbering in each reply, so a different step with the same ids uses the next key
+        part. So does a step that equals one in `done_ids`.
         """
         chat = pairs.make_filter(self._question)
         expected = [_describe_step(fit_message(new, chat).text, new.metadata) for new in messages]
@@ -224,8 +222,8 @@ class StepWriter:
             if rows := [row for row in steps if row.get("command") == command_id]:
                 stored = [_describe_step(row["content"], parse_metadata(row["metadata"])) for row in rows]
                 if rows[0]["id"] not in done_ids and all(step in expected for step in stored):
-                    break  # a retry: these rows are the steps
-                continue  # other steps have this key part
+                    break  # This is a retry.
+                continue  # Other steps used this key part.
 
             try:
                 rows = await self._replies.append(keyed_ctx, messages)
@@ -237,7 +235,6 @@ class StepWriter:
         return [await self._replies.check_late(row) for row in rows]
 
     async def _read_short_turn(self) -> list[MessageRow] | None:
-        """Return the turn's replies, or None if many messages follow its question."""
         chat, after = pairs.make_filter(self._question), PageEnd(self._question["created"], self._question["id"])
         rows = await self._ports.queries.messages(self._ctx.tenant, chat, 0, _SHORT_TURN_ROWS, after)
         return pairs.select_replies(self._question, rows) if len(rows) < _SHORT_TURN_ROWS else None
@@ -261,7 +258,6 @@ def _check_result_keys(results: Mapping[str, str], calls: Sequence[Call]) -> Non
 
 
 def _make_key_part(role: str, nth: int, call_keys: Sequence[str]) -> str:
-    """Return the key part of a step. `nth` counts the turn's earlier steps with this role and these call keys."""
     return proposal_id(role, str(nth), *call_keys)
 
 
@@ -284,9 +280,9 @@ def _list_runnable_calls(replies: Iterable[MessageRow]) -> list[Call]:
 
 
 def _is_known_to_caller(result: MessageRow, texts: Texts, *, needs_text: bool) -> bool:
-    """Return whether `texts` has a result as its caller stored it, and not as a line of an earlier attempt.
+    """Return whether the caller stored this result itself, rather than seeing it as a step of an earlier attempt.
 
-    A text that was left out may be either. It counts, unless `needs_text` is set.
+    If its text was omitted, we cannot tell, and assume that it did unless `needs_text` is set.
     """
     if result["id"] not in texts:
         return False
@@ -295,7 +291,6 @@ def _is_known_to_caller(result: MessageRow, texts: Texts, *, needs_text: bool) -
 
 
 def _describe_step(text: str, metadata: Mapping[str, Any] | None) -> tuple[str, list[str], list[str]]:
-    """Return a step's comparison key: its text, call keys and calls."""
     calls = extract_calls(metadata)
     keys = [call.key for call in calls] or [get_call_key(metadata) or ""]
     return text, keys, [f"{call.name}({call.arguments})" for call in calls]

@@ -80,7 +80,7 @@ class HistoryMarkers:
         return [row for rows in found for row in rows if row["group"] == self._chat.group]
 
     async def store_missing(self, wanted: Mapping[int, SyncMarker]) -> None:
-        """Store the markers that add something to what is already recorded for their places."""
+        """Store the wanted markers, skipping those that are already recorded."""
         # The owner's newest notes usually belong to this conversation, so one read saves most of the look-ups.
         newest = replace(self._chat, group=SYNC_MARKERS, newest_first=True)
         recent: dict[str, list[SyncMarker]] = {}
