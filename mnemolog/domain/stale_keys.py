@@ -68,7 +68,7 @@ def _answers_stored_question(
 
 
 def _is_stored(reader: StateReader, context: DecisionContext, command: Command, fact: Answered, ordinal: int) -> bool:
-    """Return whether reads still return the data that a fact wrote. `ordinal` is the acceptance's ordinal."""
+    """Return whether the data that a fact wrote is still readable. `ordinal` identifies the fact's acceptance."""
     state = reader.stream(fact.stream)
     if state is None or not fact.of:  # `of` is 0 once the fact is erased.
         return False
@@ -100,7 +100,7 @@ def _has_space(reader: StateReader, context: DecisionContext, space: str) -> boo
 
 
 def _is_unchanged(reader: StateReader, fact: Answered) -> bool:
-    """Return whether a fact created a space or session, or is the latest change to a space, session or event."""
+    """Return whether a fact still applies. Creating a space or session always does, but a change must be the latest."""
     if fact.version == 0:
         return True
     if fact.subject != own_id(fact.stream):

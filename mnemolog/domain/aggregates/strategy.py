@@ -147,7 +147,7 @@ def is_hiding(state: SessionState, kind: str) -> bool:
 def refusal(
     reader: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
 ) -> Rejected | None:
-    """Return a rejection if the new strategies add a disabled `never` trigger or change an executed strategy."""
+    """Check a session's new strategies. They must not add a disabled `never` trigger or change one that has run."""
     new_strategies = fold_strategies(reader, new)
     old_strategies = state.strategies if state else ()
 
@@ -166,5 +166,4 @@ def refusal(
 
 
 def _list_unending(strategies: Sequence[Strategy]) -> set[str]:
-    """Return the strategy types whose trigger is `never`."""
     return {strategy.type for strategy in strategies if strategy.trigger == "never"}

@@ -37,7 +37,7 @@ State = Literal["running", "waiting", "resumed", "skipped", "unknown", "supersed
 Event = Literal["result", "given up", "wait", "skip", "start", "reply", "same tool", "same call", "stop"]
 
 ATTEMPT = "mnemolog.attempt"
-"""The mark that records which attempt stored a step or note."""
+"""The metadata key that records which attempt stored a step or note."""
 GIVEN_UP = "outcome unknown: this call may have taken effect, so it is not run again. Tell the user."
 """A placeholder result that a real one can still replace. It is stored, so its text must never change."""
 
@@ -81,7 +81,7 @@ OPEN = frozenset({"running", "waiting", "resumed", "skipped"})
 NOT_BEGUN = frozenset({"skipped", "lapsed"})
 """The states of calls that the last attempt ended without starting."""
 NOT_RUN = NOT_BEGUN | {"waiting", "superseded", "dropped"}
-"""`NOT_BEGUN`, plus the calls whose tools last reported that they were waiting for approval."""
+"""The states of calls that have not run, including those that were waiting for approval."""
 
 
 def advance(state: State, event: Event) -> State:

@@ -11,10 +11,10 @@ PROJECT_PREFIX = "project:"
 """The prefix of the agent names under which hooks store conversations."""
 _LONGEST_CHARACTERS = 100_000
 _MOST_UNCLOSED = 20
-"""Each failed search for a closing tag scans the rest of the text, so the number of failures is capped."""
+"""Limits the searches for missing closing tags, because each one scans the rest of the text."""
 
-# What Claude Code injects at the start of a line: a tag such as `<system-reminder>` or `<ide_selection>`, whose name is
-# group 1, or `[Request interrupted by user]`.
+# Matches the text that Claude Code injects at the start of a line. This is either a tag such as `<system-reminder>`,
+# whose name is captured, or `[Request interrupted by user]`.
 _WRAPPER = re.compile(
     r"(?:^|(?<=</bash-stdout>)|(?<=</bash-input>))[ \t]{0,40}"
     r"<(system-reminder|command-(?:name|message|args|contents)|task-notification"
@@ -35,8 +35,7 @@ _OTHER_SENDER = re.compile(
     r"|Side conversation boundary\.|# AGENTS\.md instructions"
 )
 
-# For a tag such as `<agent-message from="planner">`, these match its name and attributes, the `-message` suffix, and
-# ` from=`.
+# These patterns recognise tags such as `<agent-message from="planner">`.
 _OPENING_TAG = re.compile(r"<([a-z][a-z_-]{0,60})((?: [^<>]{0,1000})?)>")
 _ENVELOPE_NAME = re.compile(r"[_-](?:message|notification|event|reminder|context|prompt|task|aborted|command|action)$")
 _SENDER_ATTRIBUTE = re.compile(r" (?:from|sender|source)\w{0,20}=")
@@ -98,7 +97,7 @@ def _is_from_editor(prompt: str) -> bool:
 
 
 def _is_envelope(text: str) -> bool:
-    """Return whether a text is a single element that names its sender or kind.
+    """Return whether a text is one XML element that wraps a message from another sender.
 
     Agents keep adding new tags like this.
     """

@@ -73,7 +73,10 @@ def _defuse_texts(texts: Sequence[str]) -> list[str]:
 
 
 def _find_block_tags(text: str) -> set[int]:
-    """Return the indexes of all our tags if the text has a look-alike, since escaping only some could form another."""
+    """If the text contains a fake block, return the positions of all our tags.
+
+    Escaping only some of them could create a new block.
+    """
     closings = [tag.start() for tag in _CLOSING.finditer(text)]
     last_closing = max(closings, default=-1)
 
@@ -100,7 +103,6 @@ def _list_texts(value: Any, depth: int) -> list[str]:
 
 
 def _replace_texts(value: Any, texts: Iterator[str], depth: int) -> Any:
-    """Replace the texts in a value, in the same order as `_list_texts`."""
     if isinstance(value, str):
         return next(texts)
     if isinstance(value, list | tuple) and depth < _MAX_DEPTH:

@@ -36,11 +36,14 @@ _WORD_STEM = re.compile(r"\b\w{4}")  # the first four characters of a word: "sum
 NOT_STORED = "[recalled text, which is not stored here; look again if you need it]"
 NOTHING_FOUND = "Nothing was found beyond what you already have."
 NOTHING_ADDED = "[nothing that was new at the time; look again if you need it]"
-"""Replaces `NOTHING_FOUND` and `GIVEN_FULL` in later prompts, which lack that attempt's context."""
+"""Replaces `NOTHING_FOUND` and `GIVEN_FULL` in later prompts, where they would no longer make sense."""
 GIVEN_FULL = "No further look-up is possible in this turn. Answer with what you have."
 PERIOD_SHOWN = "\nNo further text has the words of your query, so these lines are from the whole period."
 MOST_TEXT_CHARACTERS = 500_000
-"""The most text that a request can carry with a reply. Omitted texts count as repeated if they are later erased."""
+"""The maximum amount of text to send along with a reply.
+
+If an omitted text is later erased, the reply is assumed to have repeated it.
+"""
 
 
 class ToolDefinition(NamedTuple):
@@ -87,12 +90,14 @@ def choose_budget(budget: int, *, whole: bool) -> int:
 
 
 def count_items(budget: int, room: int) -> int:
-    """Return how many free `given` slots a look-up may use: a third, or more for a large budget."""
+    """Return how many items a look-up may return. It gets a third of the remaining room, or more for a large budget."""
     return min(max(room // 3, room * budget // MOST_BUDGET, _LEAST_ITEMS), room)
 
 
 def has_match(query: str, texts: Iterable[str]) -> bool:
-    """Return whether any text contains most of a query's longer words. If not, a dated look-up returns its period.
+    """Return whether any text contains most of the query's longer words.
+
+    If none does, a look-up with dates returns everything in that period.
 
     A query such as "summary of the day" has no subject, and would otherwise find nothing or a random text.
     """
@@ -101,7 +106,7 @@ def has_match(query: str, texts: Iterable[str]) -> bool:
 
 
 def add_texts(texts: Mapping[str, str | None], found: Iterable[tuple[str, str]]) -> dict[str, str | None]:
-    """Add the `found` texts to a turn's texts, by id. The model may already have another passage from one.
+    """Merge newly found texts into a turn's texts. Passages with the same id are concatenated.
 
     `found` contains (id, text) pairs. None marks a text that was omitted because of `MOST_TEXT_CHARACTERS`.
     """

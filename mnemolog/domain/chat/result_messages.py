@@ -17,7 +17,7 @@ _Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
 def convert_results(message: dict[str, Any]) -> dict[str, Any]:
-    """Turn a message that contains only results into a tool message, with their text and call ids.
+    """Convert a message that contains only tool results into a tool message.
 
     The parts are kept if there is room, because they show which result belongs to which call.
 
@@ -48,12 +48,12 @@ def convert_results(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def names_call(metadata: Mapping[str, Any]) -> bool:
-    """Return whether a message is the result of one call, in which case its parts are the tool's return value."""
+    """Return whether a message is the result of a single call. If so, its parts are the tool's return value."""
     return "tool_call_id" in metadata or "tool_name" in metadata
 
 
 def read_items(row: Mapping[str, Any]) -> list[Item]:
-    """Return a stored message's non-text parts. Most messages have none, and are not parsed."""
+    """Return a stored message's non-text parts. The metadata is only parsed if it appears to contain any."""
     metadata = row.get("metadata") or ""
     return list_items(json.loads(metadata)) if '"parts"' in metadata else []
 

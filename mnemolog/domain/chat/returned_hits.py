@@ -12,14 +12,13 @@ from contextlib import suppress
 from typing import Any
 
 _ID = re.compile("[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-"""Matches a UUID in mnemolog's id format."""
 _MOST_HITS = 100
-"""The size limit of a message's `given`."""
+"""A message's `given` list cannot be longer than this."""
 _VERSIONS = range(1, 1 << 31)
 
 
 def find_hits(result: str) -> list[dict[str, Any]]:
-    """Return the fields of the first hits in a result's text, each with its `version`."""
+    """Extract the memories and messages from a tool result, up to a limit. Each one includes its `version`."""
     hits: dict[str, dict[str, Any]] = {}
 
     def collect_hit(fields: dict[str, Any]) -> None:

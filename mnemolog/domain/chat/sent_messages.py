@@ -36,7 +36,7 @@ def group_replies(messages: Sequence[Any]) -> Iterator[tuple[int, Any]]:
 
 
 def convert_sent(sent: object) -> list[Json]:
-    """Convert to a message with a `role` and plain `text`, or to one message per result. Raises ValueError.
+    """Convert a sent message to our format. Several tool results become separate messages. Raises ValueError.
 
     `sent` is an element from `group_replies`. Approvals are not stored, so they give an empty list.
     """
@@ -65,7 +65,7 @@ def convert_sent(sent: object) -> list[Json]:
 
 
 def _find_plain_speech(sent: Json) -> str | None:
-    """Return the text of a message that needs no conversion. Text that starts with a word has no leading reasoning."""
+    """Return a message's text if it needs no conversion. Text that starts with a word cannot begin with reasoning."""
     if tuple(sent) not in _PLAIN_FORMS or sent["role"] not in ("user", "assistant"):
         return None
     text = sent.get("text", sent.get("content"))
@@ -87,7 +87,7 @@ def _is_output_item(item: object) -> bool:
 
 
 def _convert_input(sent: Json) -> list[Json]:
-    """Convert a message that is not from the model. Some APIs send results and decisions as message parts.
+    """Convert a message from a user or tool. Some APIs send tool results and approvals as parts of such a message.
 
     - Anthropic: `{"role": "user", "content": [{"type": "tool_result", "tool_use_id": "t1", "content": "Paid."}]}`
     - Gemini: `{"role": "user", "parts": [{"function_response": {"name": "refund", "response": {…}}}]}`
@@ -132,12 +132,12 @@ def _convert_tool_message(fields: Json, parts: Sequence[Mapping[str, Any]]) -> J
 
     converted: Json = convert_message(fields)
     if isinstance(converted.get("text"), str):
-        converted["text"] = format_result(converted["text"])  # Joined parts may still have media in Base64.
+        converted["text"] = format_result(converted["text"])  # The joined parts may still contain Base64 media.
     return converted
 
 
 def _convert_denials(parts: Sequence[Mapping[str, Any]]) -> list[Json]:
-    """Return a message with any denials in `parts`. Approvals leave their call open."""
+    """Convert any denials in `parts` to a tool message. Approvals are skipped, since their calls stay open."""
     denials = [part for part in parts if is_approval(part) and is_denied(part)]
     return [convert_message({"role": "tool", "content": denials})] if denials else []
 

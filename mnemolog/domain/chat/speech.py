@@ -12,9 +12,9 @@ from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED
 NO_WORDS = "\u2060"
 """The stored content of a reply without text. Facts cannot have empty content, so we use an invisible character."""
 NEEDS_REPLY = "mnemolog.needs_reply"
-"""The flag that 0.3.0 set on a prompt that a guard could still block. It hides the prompt until the next message."""
+"""Release 0.3.0 set this flag on prompts that a guard could still block. It hides them until the next message."""
 ABOUT_RULES = "mnemolog.about_rules"
-"""Flags a turn that sets, lists or drops a rule. If it counted as speech, it would repeat and outlive the rule."""
+"""Marks a turn that manages rules. Such turns are not speech, or they would duplicate the rule and outlive it."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 # Matches a context block: `<recalled note="…">…</recalled>`. A truncated block ends at the next empty line, because
 # contexts contain none.
@@ -23,12 +23,12 @@ _RECALLED = re.compile(
 )
 _REASONING_NAMES = "think|thinking|thought|reasoning"
 _REASONING_TAG = re.compile(rf"<(/?)(?:{_REASONING_NAMES})>", re.IGNORECASE)  # group 1 is "/" in a closing tag
-# `<think>…</think>`, or `<think>…` up to the end. Group 1 is the content.
+# Matches a `<think>` block, which may be unclosed, and captures its content.
 _LEADING_REASONING = re.compile(
     rf"\s*+<(?:{_REASONING_NAMES})>(.*?)(?:</(?:{_REASONING_NAMES})>\s*+|\Z)", re.IGNORECASE | re.DOTALL
 )
 _ENCLOSING_PAIRS = frozenset({'""', "''", "\u201c\u201d", "\u2018\u2019", "«»", "「」", "()", "[]", "**"})
-# Such as `[image]`, `[Image #2]` or `[input_file]`.
+# Matches placeholders such as `[image]`, `[Image #2]` or `[input_file]`.
 _PLACEHOLDER = re.compile(
     r"\[(?:message|reasoning|(?:input_)?(?:image|audio|file)|photo|video|attachment)(?: #?\d+)?\]", re.IGNORECASE
 )
@@ -49,7 +49,7 @@ def extract_speech(row: Mapping[str, Any]) -> str:
 
 
 def needs_reply(row: Mapping[str, Any]) -> bool:
-    """Return whether a message has the flag `NEEDS_REPLY`, and so is hidden until another message follows."""
+    """Return whether a message is flagged to stay hidden until another message follows it."""
     return _has_mark(row, NEEDS_REPLY)
 
 
@@ -63,7 +63,7 @@ def _read_mark(row: Mapping[str, Any], mark: str) -> object:
 
 
 def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
-    """Remove recalled contexts and an assistant's reasoning from a text; return "" for a placeholder."""
+    """Remove recalled context and the assistant's reasoning from a text. A media placeholder becomes ""."""
     speech = text
     if "<" in speech:
         speech = _RECALLED.sub("", speech)
@@ -74,7 +74,7 @@ def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
 
 
 def split_leading_reasoning(text: str) -> tuple[str, str]:
-    """Split a text into the content of its leading reasoning blocks and the rest. The last block may be cut off."""
+    """Split a text into its leading reasoning and the rest. The last reasoning block may be unclosed."""
     reasoning = []
     start = 0
     while block := _LEADING_REASONING.match(text, start):
@@ -95,7 +95,7 @@ def _strip_reasoning(text: str) -> str:
     opening = None
     backticks = counted_to = 0  # an odd number of backticks means that a tag is inside code
     for tag in _REASONING_TAG.finditer(text):
-        if not tag[1]:  # an opening tag
+        if not tag[1]:
             opening = opening or tag
         elif opening is not None:
             kept.append(text[start : opening.start()])

@@ -53,7 +53,7 @@ from mnemolog.domain.chat.result_messages import CALL_IDS, names_call, read_item
 from mnemolog.domain.chat.speech import NO_WORDS
 
 OWN_LIST = "mnemolog.own_list"
-"""Marks a result whose program keeps its own message list, so its model may have seen only part of the history."""
+"""Marks a result from a program that keeps its own message list. Its model may have seen only part of the history."""
 _MOST_CALL_IDS = 200  # the maximum number of results read from one message
 _MOST_CACHED_REPLIES = 50_000
 _has_calls: dict[int, bool] = {}
@@ -75,7 +75,10 @@ class Call(NamedTuple):
 
 
 class ErasedStep(NamedTuple):
-    """The call at a `place` in a `reply`, and its `outcome`: "returned", "failed", "denied" or "unknown"."""
+    """Describes an erased tool call by its reply and index.
+
+    `outcome` is "returned", "failed", "denied" or "unknown".
+    """
 
     reply: str
     place: int
@@ -83,7 +86,7 @@ class ErasedStep(NamedTuple):
 
 
 class TrackedCall(Generic[_Row]):
-    """A call with its reply, result and state. A result without a call is its own `reply`."""
+    """A tool call with its reply, result and current state. For a result without a call, `reply` is the result."""
 
     # Not a dataclass, because every coding agent hook imports this module, and `dataclasses` is slow to import.
     def __init__(self, reply: _Row, call: Call | None, result: _Row | None, state: State) -> None:
@@ -92,17 +95,21 @@ class TrackedCall(Generic[_Row]):
         self.result = result
         self.state = state
         self.other_holders = 0
-        """How many other programs were handed the call and have not reported on it."""
+        """The number of other programs that were given this call and have not reported back."""
 
     @property
     def may_have_run(self) -> bool:
-        """Whether the call may have taken effect. A program's own loop runs an offered call without a start note."""
+        """Whether the call may have taken effect.
+
+        Programs with their own loop can run a call without recording its start.
+        """
         return self.other_holders > 0 or self.state not in NOT_RUN
 
     def apply(self, event: Event) -> None:
-        """Advance the state."""
+        """Update the call's state for an event."""
         if event == "start":
-            # The starting attempt was counted when it received the call. Count the attempt that it overtakes instead.
+            # The attempt that is starting was already counted when it received the call, so count the one it replaces
+            # instead.
             self.other_holders = max(self.other_holders - 1, 0)
             if self.state not in NOT_RUN:
                 self.other_holders += 1
@@ -144,7 +151,7 @@ def read_all_calls(row: Mapping[str, Any]) -> list[Call]:
 
 
 def read_calls(row: Mapping[str, Any]) -> list[Call]:
-    """Return the calls that make a stored message a step."""
+    """Return the tool calls that a stored reply is waiting on."""
     return extract_calls(json.loads(row["metadata"])) if row["role"] == "ASSISTANT" and row.get("metadata") else []
 
 
@@ -168,7 +175,7 @@ def is_unfinished(row: Mapping[str, Any]) -> bool:
 
 
 def get_call_key(metadata: Mapping[str, Any] | None) -> str | None:
-    """Return the call id that a result's metadata references, or else its tool name."""
+    """Return the key that links a result to its call. This is the call id, or the tool name if there is no id."""
     metadata = metadata or {}
     key = metadata.get("tool_call_id") or metadata.get("tool_name") or _parse_item(metadata).get("call_id")
     return str(key) if key else None
@@ -186,13 +193,13 @@ def read_erased_step(row: Mapping[str, Any]) -> ErasedStep | None:
 
 
 def find_failure(result: Mapping[str, Any]) -> Failure | None:
-    """Return the failure of a result from `pair_steps`, or None."""
+    """Return how a tool call failed, or None if it succeeded. `result` comes from `pair_steps`."""
     metadata = json.loads(result["metadata"] or "{}")
     return read_failure(_parse_item(metadata) or metadata)
 
 
 def is_move(row: Mapping[str, Any]) -> bool:
-    """Return whether a stored message lets tools run, as a reply with calls or a note that restarts them does."""
+    """Return whether a stored message starts tools. This is a reply with tool calls, or a note that restarts them."""
     return is_step(row) if row["role"] == "ASSISTANT" else read_event(row) == "start"
 
 
@@ -202,7 +209,7 @@ def read_event(row: Mapping[str, Any]) -> object:
 
 
 def read_attempt(row: Mapping[str, Any]) -> str:
-    """Return the id of the attempt that stored a move or note, or "" for a program's own loop."""
+    """Return the id of the attempt that stored a message, or "" if it came from a program's own loop."""
     return str(json.loads(row.get("metadata") or "{}").get(ATTEMPT, ""))
 
 
@@ -240,7 +247,7 @@ def track_calls(
 
 
 class _Tracker(Generic[_Row]):
-    """Turns rows into the events of `call_states.py`."""
+    """Follows the state of each tool call as the rows of a turn are added."""
 
     def __init__(self, approved_key: str | None) -> None:
         self.calls: list[TrackedCall[_Row]] = []
@@ -249,11 +256,10 @@ class _Tracker(Generic[_Row]):
         """The last reply's calls, and any earlier ones that are still open."""
         self._by_key: dict[tuple[str | None, bool], deque[TrackedCall[_Row]]] = defaultdict(deque)
         """The calls, indexed by each key that a result may use and by whether they are withdrawn."""
-        # The latest row for which `is_move` is true. Its attempt now owns the turn.
+        # The last row that started any tools. The attempt that stored it now owns the turn.
         self._last_move: Mapping[str, Any] = {}
 
     def add(self, row: _Row) -> None:
-        """Apply a row of the turn itself."""
         if row["role"] == "SYSTEM":
             self._add_note(row)
         elif row["role"] == "ASSISTANT":
@@ -265,7 +271,7 @@ class _Tracker(Generic[_Row]):
             self._last_move = row
 
     def add_later_calls(self, row: _Row) -> None:
-        """Apply the calls in a later turn's row, which may supersede open ones."""
+        """Process a row from a later turn, whose calls may supersede this turn's open calls."""
         open_calls = [(call, tracked) for call, tracked in self._current if tracked.state in OPEN]
         if not open_calls:
             return
@@ -282,7 +288,8 @@ class _Tracker(Generic[_Row]):
         """Apply a note such as `{"event": "wait", "of": <hash of a call's key>}`. Without `of`, any call matches."""
         note = _read_note(row)
         calls = [tracked for call, tracked in self._current if note.get("of") in (None, hash_call_key(call.key))]
-        # An overtaken attempt cannot report that a call has not run, because the other attempt may be running it.
+        # Only the latest attempt can report that a call has not run. An older one cannot know, because the call may be
+        # running.
         is_last_mover = read_attempt(row) == read_attempt(self._last_move)
         awaiting = [*filter(_awaits_result, calls)] if is_last_mover else []
 
@@ -302,7 +309,6 @@ class _Tracker(Generic[_Row]):
                 pass
 
     def _add_reply(self, row: _Row) -> None:
-        """Apply the "reply" event to earlier calls, and start tracking this reply's calls."""
         if self._current and _is_reply(row):
             for _, tracked in self._current:
                 tracked.apply("reply")
@@ -356,7 +362,7 @@ def _awaits_result(tracked: TrackedCall[_Row]) -> bool:
 
 
 def _is_reply(row: Mapping[str, Any]) -> bool:
-    """Return whether the model continued with this message. Empty or unfinished replies don't change the turn."""
+    """Return whether this is a real reply from the model. Empty and unfinished replies do not advance the turn."""
     return row["role"] == "ASSISTANT" and (row["content"] != NO_WORDS or is_step(row)) and not is_unfinished(row)
 
 
@@ -366,7 +372,7 @@ def _read_note(row: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _add_other_outcomes(turn: Sequence[_Row], calls: Sequence[TrackedCall[_Row]]) -> list[TrackedCall[_Row]]:
-    """Close the open calls that were denied or whose result was erased, and add the notes for erased calls."""
+    """Close any open calls that were denied or whose result was erased, and add entries for erased calls."""
     denials = _find_denials(turn) if any(tracked.result is None for tracked in calls) else {}
     notes = {(erased.reply, erased.place): row for row in turn if (erased := read_erased_step(row))}
 
@@ -382,7 +388,7 @@ def _add_other_outcomes(turn: Sequence[_Row], calls: Sequence[TrackedCall[_Row]]
 
 
 def _list_calls_in(row: _Row) -> list[tuple[Call, _Row | None]]:
-    """Return a message's calls, each with its result if the message also contains that."""
+    """Return the calls in a message. Each is paired with its result, if the same message contains it."""
     if row["role"] != "ASSISTANT" or not row.get("metadata"):
         return []
     metadata = json.loads(row["metadata"])
@@ -399,7 +405,8 @@ def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
     if items and all(map(is_approval, items)):
         return []
 
-    # Each result is a part of the message. Otherwise, the message's text is the result for every call it references.
+    # Results may be stored as separate parts. If they are not, the message's text is the result of every call it
+    # references.
     results = [] if names_call(metadata) else [*filter(is_result, items)][:_MOST_CALL_IDS]
     if results:
         return [(get_key(result) or None, _make_result(row, read_outcome(result))) for result in results]
@@ -408,7 +415,7 @@ def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
 
 
 def _find_denials(turn: Sequence[_Row]) -> dict[str, _Row]:
-    """Return a result for each call that a user denied, because Vercel's SDK only writes one in its next run."""
+    """Create a result for each call that the user denied. Vercel's SDK does not write one until its next run."""
     items = [(row, item) for row in turn for item in read_items(row)]
     call_ids = link_approvals(item for _, item in items)
     return {

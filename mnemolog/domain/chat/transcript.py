@@ -49,7 +49,7 @@ def split_turns(rows: Sequence[_Row]) -> list[list[_Row]]:
 
 
 def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[_Item]:
-    """Move each reply under its question.
+    """Reorder items so that each reply follows its question.
 
     A reply can be stored after later questions if turns overlap or it was regenerated.
     """
@@ -57,7 +57,7 @@ def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> 
 
 
 def order_rows(rows: Sequence[_Row]) -> list[_Row]:
-    """Return rows with each reply under its question."""
+    """Reorder rows so that each reply follows its question."""
     return [row for turn in split_turns(rows) for row in turn]
 
 
@@ -66,7 +66,7 @@ def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[li
     links = [describe(item) for item in items]
     turns: dict[str, _Turn[_Item]] = {}
     older_turns: dict[str, list[_Item]] = {}
-    last_question = ""  # the key of the messages before the first question
+    last_question = ""  # Messages before the first question are grouped under this key.
 
     for index, (item, link) in enumerate(zip(items, links, strict=True)):
         question = link.question or last_question
@@ -92,7 +92,7 @@ def _get_timestamp(identifier: str) -> str:
 
 
 def _is_before_first(question: str, links: Sequence[Link], reply_index: int) -> bool:
-    """Return whether a reply's missing question precedes the first message, rather than having been erased.
+    """Return whether a reply's question is missing because it precedes these messages, not because it was erased.
 
     Ids from one batch or import share a timestamp, so we then check for a gap in the numbers just before the reply.
     Exports have no numbers, but don't need them because they contain the whole conversation.
@@ -116,7 +116,7 @@ def _insert_turn(turns: dict[str, _Turn[_Item]], erased_question: str, turn: _Tu
 
 
 def get_pending_batch(row: Mapping[str, Any]) -> str | None:
-    """Return a pending message's batch name (its id if it is alone), or None for other messages."""
+    """Return the name of a pending message's batch, or None if it is not pending. A single message uses its own id."""
     batch = read_metadata(row, PENDING)
     if batch is True:
         batch = row["id"]
@@ -130,7 +130,7 @@ def read_metadata(row: Mapping[str, Any], key: str) -> object:
 
 
 def find_pending(rows: Sequence[Mapping[str, Any]]) -> set[str]:
-    """Return the ids of the pending messages that none of the `rows` accepts. An empty reply accepts nothing."""
+    """Return the ids of the pending messages that have not been accepted. An empty reply does not accept a message."""
     batch_by_id = {row["id"]: batch for row in rows if (batch := get_pending_batch(row))}
 
     accepted = set()
@@ -157,6 +157,6 @@ def list_speaking(rows: Sequence[_Row]) -> list[_Row]:
 
 
 def drop_pending(rows: Sequence[_Row]) -> list[_Row]:
-    """Remove the pending messages that none of the rows accepts."""
+    """Remove the pending messages that have not been accepted."""
     pending_ids = find_pending(rows)
     return [row for row in rows if row["id"] not in pending_ids]

@@ -17,12 +17,12 @@ _Removal = MemoryDeleted | MemoryErased | MessageErased
 
 
 def mark_expired(context: DecisionContext, decision: Decision) -> Decision:
-    """Return the decision with `expired` set on every draft that removes a memory or a message."""
+    """Set `expired` on every draft in a decision that removes a memory or message."""
     return decision if isinstance(decision, Rejected) else [mark_draft(context, draft) for draft in decision]
 
 
 def mark_draft(context: DecisionContext, draft: Draft) -> Draft:
-    """Return a draft with `expired` set, if it removes a memory or a message."""
+    """Set `expired` on a draft if it removes a memory or message."""
     if context.rules.marked_expiry and isinstance(draft.payload, _Removal):
         return Draft(draft.stream, draft.subject, draft.payload.model_copy(update={"expired": True}))
     return draft

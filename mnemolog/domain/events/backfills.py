@@ -18,7 +18,10 @@ _MAX_SENDERS = 100
 
 
 def is_undated_backfill(time: object, command: Command, arrival: int) -> bool:
-    """Return whether an event's `time` is over an hour before its `arrival` (µs) and a part has no `created`."""
+    """Return whether an event looks like a backfill that forgot to set `created`.
+
+    This is the case if its `time` is more than an hour before its `arrival` (µs).
+    """
     try:
         is_old = isinstance(time, str) and arrival - from_text(time.upper()) > _TOLERANCE
     except ValueError:
@@ -33,7 +36,7 @@ class BackfillWarnings:
         self._senders: set[tuple[str, str]] = set()
 
     def take(self, tenant: str, actor: str) -> str | None:
-        """Return the warning for a sender, or None if it was already issued."""
+        """Return the warning for a sender, or None if the sender has already been warned."""
         if (tenant, actor) in self._senders or len(self._senders) >= _MAX_SENDERS:
             return None
         self._senders.add((tenant, actor))

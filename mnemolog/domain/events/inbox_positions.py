@@ -19,13 +19,16 @@ POSITION_HEADER = "inbox-position"
 # `<inbox>/<partition>@<offset>@<time>`, such as `9f2c41d0/3@1207@1795004800123000`.
 _POSITION = re.compile(r"([0-9a-f]{8})/([0-9]{1,4})@([0-9]{1,19})@([0-9]{1,19})")
 _MAX_PARTITIONS = 4_096
-"""Limits partition numbers, because any producer can write the header and all positions must fit in one record."""
+"""Any producer can write the header, so partition numbers are capped to ensure that all positions fit in one record."""
 _CLOCK_SKEW = 60 * SECOND
 """How far the inbox broker's clock may be ahead of the command broker's."""
 
 
 class InboxPosition(NamedTuple):
-    """An inbox record's position. `inbox` identifies the cluster and topic. `time` is in µs, or 0 for a notice."""
+    """The position of a record in the inbox. `inbox` identifies the cluster and topic.
+
+    `time` is in µs, and is 0 for a notice.
+    """
 
     inbox: str
     partition: int
@@ -33,7 +36,6 @@ class InboxPosition(NamedTuple):
     time: int = 0
 
     def __str__(self) -> str:
-        """Format the position as a header value."""
         return f"{self.inbox}/{self.partition}@{self.offset}@{self.time}"
 
     @classmethod
@@ -76,7 +78,7 @@ class InboxPositions:
         if self.covers(position):
             return
 
-        # A notice gets the command's timestamp. Cap the time, or the position would cover future records.
+        # A notice has no time, so use the command's. The time is capped so that it cannot cover future records.
         time = min(position.time or arrived_at, arrived_at + _CLOCK_SKEW)
         # A broker's clock can go backwards, and earlier records must stay covered.
         furthest = self.find(position.inbox, position.partition)

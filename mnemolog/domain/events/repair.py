@@ -24,10 +24,12 @@ _ORPHANED = "of this sender in reply to a question that is missing or over a day
 
 
 class RepairSelection:
-    """Selects from rejected records, passed in partition order. `omitted` counts skipped records by cause."""
+    """Chooses which rejected records to repair. Pass them in partition order.
+
+    `omitted` counts the skipped records by cause.
+    """
 
     def __init__(self, tenant: str, source: str) -> None:
-        """Select events from one tenant and source."""
         self._tenant = tenant
         self._source = source
         self._arrivals: dict[str, int] = {}  # arrival times of selected turns, by id
@@ -35,7 +37,10 @@ class RepairSelection:
         self.omitted = Counter[str]()
 
     def select(self, record: CommandRecord, reason: str) -> list[Event]:
-        """Return the events newly selected by this record. `reason` comes from its dead letter."""
+        """Consider a rejected record, and return any events that can now be repaired.
+
+        `reason` is from its dead letter.
+        """
         event = recover_event(record)
         if cause := self._explain_omission(event, reason):
             self.omitted[cause] += 1

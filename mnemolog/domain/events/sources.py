@@ -9,12 +9,15 @@ from mnemolog.domain.aggregates.space import CreateSpace
 from mnemolog.domain.values.schema import Command
 
 OWN_SOURCE: Final = "mnemolog-publisher"
-"""The source that mnemolog's publishers send. As with `Memory`, their keys are scoped to the credential."""
+"""The source that mnemolog's own publishers send.
+
+Their idempotency keys are scoped to the credential, like `Memory`'s.
+"""
 _MAX_CREDENTIALS = 10_000
 
 
 def ignores_source(command: Command) -> bool:
-    """Return whether this command's ids are shared by all of a credential's sources.
+    """Return whether this command's id must be the same regardless of the event's `source`.
 
     A reply must find a question that was sent under another source. A space without a deduplication key is routed by
     its command id, so a retry under a new id would reach a sequencer that has never seen the first attempt.
@@ -29,7 +32,10 @@ class SecondSources:
 
     def __init__(self) -> None:
         self._first_sources: dict[tuple[str, str], int | None] = {}
-        """The hash of each credential's first source (which can be long), or None once a second is reported."""
+        """Maps each credential to a hash of its first source, since sources can be long.
+
+        None means already reported.
+        """
 
     def record(self, tenant: str, actor: str, source: str) -> bool:
         """Record a source, and return True if it is the credential's second."""

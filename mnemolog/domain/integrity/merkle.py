@@ -15,7 +15,6 @@ class Tree:
     """An append-only Merkle tree."""
 
     def __init__(self) -> None:
-        """Create an empty tree."""
         self.size = 0
         self._subtree_roots: list[bytes] = []  # One root for each set bit of `size`, the largest subtree first.
 

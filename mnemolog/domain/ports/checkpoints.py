@@ -16,7 +16,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Log
 from mnemolog.domain.values.records import START, FactRecord, is_full_page
 
 _TAIL_OFFSETS = 8
-"""How many trailing offsets to search first for the last record. Markers and aborted records may follow it."""
+"""The initial number of offsets to search for the last record, which may be followed by markers or aborted records."""
 _PAGE_FACTS = 1_000
 _DIGEST_DIGITS = 16
 
@@ -35,7 +35,10 @@ def encode_last_command(checkpoint: Checkpoint) -> str:
 
 
 def attach_command(checkpoint: Checkpoint, text: str) -> Checkpoint:
-    """Add the command from `encode_last_command` to a checkpoint, unless a 0.3.0 projector has advanced it since."""
+    """Restore a checkpoint's command from `encode_last_command`.
+
+    The command is ignored if a 0.3.0 projector has advanced the checkpoint since.
+    """
     position, _, command = text.partition(" ")
     return checkpoint._replace(command=command) if position == str(checkpoint.position) else checkpoint
 

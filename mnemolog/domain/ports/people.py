@@ -40,7 +40,10 @@ class SpaceOf(NamedTuple):
 
 
 class Participation(NamedTuple):
-    """The person's (`own`) or another user's session. `said` lists the sequence ids of the person's events."""
+    """A session that a person takes part in or has spoken in.
+
+    `own` is true if the person is a participant. `said` lists the sequence ids of the person's events.
+    """
 
     id: str
     space: str

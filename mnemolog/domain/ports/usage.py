@@ -45,7 +45,7 @@ _TURN_MICROSECONDS = 600 * SECOND
 
 
 class UsageScope(NamedTuple):
-    """The scope of a read: an owner, an agent, an invoker, or a stream (`session/{id}`). Empty means all data."""
+    """What a read covered, such as an agent, a user or a stream (`session/{id}`). An empty scope means all data."""
 
     agent: str | None = None
     invoker: str | None = None
@@ -54,7 +54,10 @@ class UsageScope(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageRecord:
-    """One hour's reads of one kind: `first` and `last` times (µs), number of `calls`, and total results `found`."""
+    """A summary of similar reads within one hour.
+
+    `first` and `last` are times in µs, `calls` counts the reads, and `found` counts their results.
+    """
 
     key: str
     tenant: str
@@ -92,7 +95,7 @@ class LastUse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageFilter:
-    """A filter on usage records. None matches anything, and `since` ≤ `first` < `before` (µs).
+    """A filter on usage records. None matches anything. `since` and `before` limit the time of the first read (µs).
 
     `stream` is a stream name or id. `queries_in` selects records in this slot that have queries. `spared` excludes
     these people's records.
@@ -182,7 +185,7 @@ class Usage(Protocol):
 
 
 def last_uses(uses: Iterable[LastUse]) -> Mapping[tuple[str, str], int]:
-    """Return each credential's last use by (its own tenant, actor), including uses for the tenant's subscribers."""
+    """Return when each credential was last used, keyed by (tenant, actor). Uses for subscribers count as well."""
     last_times: dict[tuple[str, str], int] = {}
     for use in uses:
         credential = use.tenant.partition("/")[0], use.actor

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 
 LABEL_COLUMNS = ("title", "question", "questions")
-"""Columns that always start a shared row's text, wherever they are in the table, and without their names."""
+"""These columns always come first in a shared row's text, and are shown without their names."""
 SUBJECT = "imported_subject"
-"""The metadata key for the words before a shared row's own text. Releases up to 0.7.0 did not store it."""
+"""The metadata key for the subject that is prepended to a shared row's text. Releases up to 0.7.0 did not store it."""
 _FOLDER_PAGES = frozenset(("index", "_index", "readme", "page", "+page"))
 """The file names that site generators use for a folder's index page."""
 _GENERAL_NAMES = frozenset(("memory", "memories", "note", "notes", "untitled", "user", "agents", "claude", "gemini"))

@@ -38,7 +38,7 @@ def of_writer(tenant: str, actor: str) -> str:
 
 
 def of_parents(tenant: str, slot: int) -> str:
-    """Return the list name for a slot's owner and space erasures, which can hide other streams."""
+    """Return the name of the list of owner and space erasures in a slot. These facts can hide other streams."""
     return f"parents/{tenant}/{slot}"
 
 
@@ -53,7 +53,6 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _name_lists(record: FactRecord) -> Iterator[str]:
-    """Yield the names of the lists that index a fact or a tombstone."""
     stream = record.key.rpartition("@")[0]  # a tombstone has no headers
     tenant = tenant_of(stream)
     identifier = own_id(stream)

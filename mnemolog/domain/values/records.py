@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
-# The key of the control record, which stores the decided position when no fact shows it.
+# The key of the control record, which stores how far commands have been processed when no fact shows that.
 CONTROL_KEY = "position"
 INBOX_HEADER = "inbox-positions"
 """The control record header with the inbox offsets that the partition has received."""
@@ -33,7 +33,6 @@ class Position(NamedTuple):
     offset: int
 
     def __str__(self) -> str:
-        """Format the position for the `source` header."""
         return f"{self.epoch}:{self.offset}"
 
     @property
@@ -68,7 +67,7 @@ class CommandRecord:
 
     @property
     def clock(self) -> int | None:
-        """The wall clock time (µs) if the log recorded it as behind `time`, or else None."""
+        """The wall clock time (µs), which the log only records if it was behind `time`. Otherwise this is None."""
         text = self.headers.get(CLOCK_HEADER, "")
         return int(text) if text.isdecimal() and len(text) <= _CLOCK_DIGITS else None
 
@@ -98,7 +97,7 @@ class FactRecord:
 
     @property
     def completed(self) -> Position:
-        """The command position that this record shows as decided, or `START` for a tombstone."""
+        """The position in the command log that is complete as of this record. Tombstones return `START`."""
         if self.value is None:
             return START
         if self.key == CONTROL_KEY:
@@ -171,12 +170,14 @@ class DeadLetter:
 class Transaction:
     """Everything that one batch of commands writes. A log commits it atomically.
 
-    `position` is the first undecided command, and `last` is the previous command's id. Both go in the control record,
-    which is written only if no fact shows the position or `control` is set. `tombstones` are the keys of erased facts.
-    `forget` lists the commands that contained erased data. The embedded log overwrites them immediately, and Kafka
-    deletes them after the retention time. `discard` lists the offsets of other commands to remove, which contain text
-    or names but have no fact for an erasure to find. `inbox_positions` goes in the control record if the log has an
-    inbox.
+    - `position` is the first undecided command, and `last` is the previous command's id. Both go in the control record,
+      which is written only if no fact shows the position or `control` is set.
+    - `tombstones` are the keys of erased facts.
+    - `forget` lists the commands that contained erased data. The embedded log overwrites them immediately, and Kafka
+      deletes them after the retention time.
+    - `discard` lists the offsets of other commands to remove. They contain text or names, but have no fact that an
+      erasure could find.
+    - `inbox_positions` goes in the control record if the log has an inbox.
     """
 
     position: Position

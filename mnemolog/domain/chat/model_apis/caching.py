@@ -17,17 +17,18 @@ from typing import Any, Literal
 from mnemolog.domain.chat.model_apis.roles import find_roles
 
 Outcome = Literal["marked", "unnamed", "no-room"]
-"""Whether a request's history has a breakpoint. If not, the request does not enable caching or has no room left."""
+"""The result of adding breakpoints. "unnamed" means that the request does not use caching."""
 
 _OPENAIS_OPTIONS = "prompt_cache_options"
 """The field that enables OpenAI's cache. Older models reject both this field and breakpoints."""
 _CLAUDES_FIELD, _OPENAIS_FIELD = "cache_control", "prompt_cache_breakpoint"
-_MOST_BREAKPOINTS, _CACHED_QUESTIONS = 4, 2  # Claude's limit for a request, and rule 2
+# Claude allows four breakpoints per request, and we mark two questions (rule 2).
+_MOST_BREAKPOINTS, _CACHED_QUESTIONS = 4, 2
 _AT_THE_TOOLS = -1  # A *place* is a message's index. Tools come before all messages.
 
 
 def add_history_breakpoints(messages: Sequence[Any], fields: Mapping[str, Any]) -> list[Any]:
-    """Add a breakpoint's `fields` to the last text of each of the two previous questions."""
+    """Add a cache breakpoint to each of the two previous questions, by setting `fields` on its last text part."""
     changed = list(messages)
     for place in _find_previous_questions(messages):
         changed[place] = _add_breakpoint(messages[place], fields)
@@ -35,7 +36,7 @@ def add_history_breakpoints(messages: Sequence[Any], fields: Mapping[str, Any]) 
 
 
 def add_request_breakpoints(body: Mapping[str, Any], text_type: str = "text") -> tuple[list[Any], Outcome | None]:
-    """Return a request's messages with breakpoints added, and the outcome (None for a first question).
+    """Add cache breakpoints to a request's messages. Also returns the outcome, which is None for a first question.
 
     The breakpoints are of the kind that the request already uses, because providers may reject any other field. Plain
     text becomes a part of `text_type`, which is `input_text` in OpenAI's Responses API.
@@ -63,7 +64,7 @@ def add_request_breakpoints(body: Mapping[str, Any], text_type: str = "text") ->
 
 
 def add_openai_breakpoints(messages: Sequence[Any], settings: Iterable[object], text_type: str) -> list[Any]:
-    """Add breakpoints to the messages if any of a framework's `settings` groups enables OpenAI's cache."""
+    """Add cache breakpoints to the messages if the framework's settings enable OpenAI's cache."""
     for group in settings:
         if isinstance(group, Mapping) and group.get(_OPENAIS_OPTIONS) is not None:
             changed, _ = add_request_breakpoints(

@@ -27,15 +27,15 @@ CALL_FIELDS = ("tool_calls", "toolCalls", "function_call", "functionCall", "inva
 LOST_ARGUMENTS = "mnemolog.lost_arguments"
 """Marks a step whose arguments were too large to store. Its calls may have run, but cannot be offered again."""
 NEXT_STEP: Item = {"type": "step-start"}
-"""Vercel's AI SDK runs tools itself, and starts each subsequent model request with this part."""
+"""Vercel's AI SDK runs tools itself, and uses this part to mark the start of each further model request."""
 
-# The end of a type such as `function_call`, `tool_use`, `tool_call_chunk` or `mcp_approval_request`.
+# Matches the suffix of types such as `function_call`, `tool_use`, `tool_call_chunk` or `mcp_approval_request`.
 _CALL_WORD = r"(?:[._-](?:call|use)|approval_request)(?:[._-](?:chunk|delta))?$"
 _CALL_TYPE = re.compile(rf"{_CALL_WORD}|^tool-input-start$")
-# The field that wraps a call or a result, such as `functionCall` and `functionResponse`, or `toolUse` and `toolResult`.
+# These match the fields that wrap a call or a result, such as `functionCall` or `toolResult`.
 _CALL_HOLDER = re.compile(r"(?:tool|function)_?(?:call|use|invocation)", re.IGNORECASE)
 _RESULT_HOLDER = re.compile(r"(?:tool|function)_?(?:result|response)", re.IGNORECASE)
-# A type such as `tool_result`, `function_call_output` or `tool-output-denied`.
+# Matches types such as `tool_result`, `function_call_output` or `tool-output-denied`.
 _RESULT_TYPE = re.compile(r"(?:result|output|response)$|^tool-(?:output-|(?:input-)?error$)")
 _HOSTED_TYPE = re.compile("server|hosted|mcp")  # as in `server_tool_use` or `mcp_call`
 
@@ -56,7 +56,7 @@ def list_calls(metadata: Mapping[str, Any]) -> list[dict[str, str]]:
     """
     calls = [read_call(call) for call in list_field_calls(metadata) if not _is_hosted(call)]
     if isinstance(parts := metadata.get("parts"), list):
-        known_ids = {"", *(call["id"] for call in calls)} if calls else ()  # LangChain has each call in both places.
+        known_ids = {"", *(call["id"] for call in calls)} if calls else ()  # LangChain lists each call in both places.
         calls += [call for call in map(read_call, select_open_calls(map(unwrap, parts))) if call["id"] not in known_ids]
     return [call for call in calls if call["id"] or call["name"]]
 
@@ -86,7 +86,8 @@ def unwrap(part: Any) -> Item:
     """Normalise a part so that it has a `type`. Gemini and Bedrock use the field name instead."""
     if not isinstance(part, Mapping):
         return {}
-    if part.get("type") == "non_standard" and isinstance(value := part.get("value"), Mapping):  # LangChain's envelope.
+    # Unwrap LangChain's envelope.
+    if part.get("type") == "non_standard" and isinstance(value := part.get("value"), Mapping):
         return value
     if part.get("type") in (None, "tool-invocation"):
         for name, field in part.items():
@@ -116,7 +117,7 @@ def find_content_field(result: Item) -> str:
 
 
 def is_approval(part: object) -> bool:
-    """Return whether a part is a user's approval decision in Vercel's AI SDK. A result follows, even after a denial."""
+    """Return whether a part is a user's approval or denial in Vercel's AI SDK. A result follows in either case."""
     return isinstance(part, Mapping) and part.get("type") == "tool-approval-response"
 
 
@@ -146,7 +147,7 @@ def link_approvals(items: Iterable[Item]) -> dict[str, str]:
 
 
 def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
-    """Pair each call to the program's own tools with its result, if that is in the same reply."""
+    """Pair tool calls with their results in the same reply. Calls that the provider runs are skipped."""
     own_calls: list[Item] = []
     results: dict[int, Item] = {}  # by the call's index in `own_calls`
     waiting: dict[str, deque[int]] = defaultdict(deque)  # by key, the indexes of the calls without a result
@@ -166,7 +167,7 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
 
 
 def select_open_calls(items: Iterable[Item]) -> list[Item]:
-    """Return a reply's open tool calls, excluding provider-run calls and those whose result the model has seen.
+    """Return the tool calls in a reply that are still waiting for a result. Calls that the provider runs are skipped.
 
     A result closes its call immediately, except in Vercel's SDK (whose parts have a `toolCallId`), where the model only
     sees it when the next step starts.
@@ -215,7 +216,7 @@ def has_free_text(call: Item) -> bool:
 def get_id(item: Item) -> str:
     """Return the id that links a call with its result, or ""."""
     call_id = _get_link(item) or str(item.get("id") or "")
-    return "" if call_id == "null" else call_id  # The default of Mistral's client.
+    return "" if call_id == "null" else call_id  # Mistral's client uses the string "null" by default.
 
 
 def get_key(item: Item) -> str:
@@ -248,7 +249,8 @@ def _is_hosted(call: Item) -> bool:
         or call.get("execution") == "server"
         or any(call.get(name) for name in ("providerExecuted", "tool_type", "toolType"))
         or (isinstance(place := call.get("environment"), Mapping) and _get_type(place).startswith("container"))
-        or get_id(call).startswith(("srvtoolu_", "mcptoolu_"))  # LiteLLM lists Anthropic's own calls with the others.
+        # LiteLLM mixes Anthropic's server-side calls in with the others.
+        or get_id(call).startswith(("srvtoolu_", "mcptoolu_"))
     )
 
 
@@ -259,7 +261,6 @@ def _has_result(call: Item) -> bool:
 
 
 def _is_plain(call: Item) -> bool:
-    """Return whether a call is to a function that the program defined."""
     return _get_type(call).startswith(("tool_call", "tool_use", "function"))
 
 

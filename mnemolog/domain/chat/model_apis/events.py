@@ -18,7 +18,7 @@ _BOUNDARY = re.compile(
     r"(?:^|[._-]|(?<=[a-z])(?=[A-Z]))(?i:start(?:ed)?|stop|end|finish|created|queued|progress|added|done|(?:in)?completed?)"
     r"(?:-step)?$"
 )
-"""Such as `message_start`, `response.completed` or `contentBlockStop`."""
+"""Matches event names such as `message_start`, `response.completed` or `contentBlockStop`."""
 # A delta contains speech if its name matches the first pattern (`text_delta`) but not the second (`reasoning_text`).
 _SPEECH = re.compile("text|content|message|refusal|transcript", re.IGNORECASE)
 _MACHINERY = re.compile("think|thought|reason|tool|call|input|argument", re.IGNORECASE)
@@ -35,7 +35,7 @@ def read_event(event: Any) -> str | None:
     if not is_piece(name) or _MACHINERY.search(name):
         return None
 
-    # Descend to the text, and classify it by the innermost name, because Anthropic sends reasoning in the same events.
+    # Find the nested text, and classify it by the innermost name, because Anthropic uses the same events for reasoning.
     is_speech = bool(_SPEECH.search(name))
     for _ in range(_MAX_DEPTH):
         if not isinstance(payload, Mapping):

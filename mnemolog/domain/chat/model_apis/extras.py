@@ -12,7 +12,7 @@ from typing import Any
 
 _MAX_DEPTH = 24
 _MAX_BYTES = 1_000_000
-# Base64 in three forms: a data URL, three or more wrapped lines, or one run of at least 256 characters.
+# Matches Base64 data, either as a data URL, as three or more wrapped lines, or as a run of at least 256 characters.
 _ENCODED_BYTES = re.compile(
     r"data:[^,\s]{0,200};base64,.*|(?:[\w+/-]{60,}+\r?\n){3,}+[\w+/=-]*+\s*|[\w+/-]{256,}+=*", re.ASCII | re.DOTALL
 )
@@ -22,7 +22,7 @@ _SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
 def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the non-empty fields as JSON without binary data, dropping the largest if they exceed a megabyte."""
+    """Convert the non-empty fields to JSON, without binary data. The largest are dropped if the total exceeds 1 MB."""
     extras = {name: value for name, value in strip_bytes(fields).items() if value}
     sizes = {name: len(json.dumps([name, value], ensure_ascii=False).encode()) for name, value in extras.items()}
 
@@ -34,9 +34,9 @@ def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
-    """Return a value as JSON. Bytes, including base64, and values that JSON cannot represent become None.
+    """Make a value JSON-compatible. Binary data, Base64 and unsupported values are replaced with None.
 
-    With `is_sealed`, as for signatures, base64 text is kept.
+    Pass `is_sealed` to keep Base64 text, which is needed for signatures.
     """
     match value:
         case Enum():

@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 Ending = Literal["cut", "refused", "paused", "failed"]
 UNFINISHED = "mnemolog.unfinished"
-"""Marks a reply that is not an answer, and whose calls must not run. Its value is the reply's `Ending`."""
+"""Marks a reply that is not a complete answer, so its tool calls must not run. The value is the reply's `Ending`."""
 
 # The names used by OpenAI, Anthropic, Google, Mistral, Bedrock, Cohere, Vercel and compatible servers.
 _REASONS: Mapping[Ending, tuple[str, ...]] = {
@@ -26,7 +26,7 @@ _REASONS: Mapping[Ending, tuple[str, ...]] = {
         *("malformed_function_call", "malformed_tool_use", "malformed_model_output", "malformed_response"),
         *("unexpected_tool_call", "too_many_tool_calls", "missing_thought_signature", "schema_enforcement_failed"),
         *("escalation", "pup_limited_disabled", "budget_exceeded", "image_other"),
-        "OTHER",  # Gemini's. In lower case, it is Vercel's word for any reason that its SDK does not know.
+        "OTHER",  # This is Gemini's reason. Vercel uses the lowercase word for any reason that its SDK does not know.
     ),
 }
 _ENDINGS = {reason: ending for ending, reasons in _REASONS.items() for reason in reasons}
@@ -36,14 +36,14 @@ _RUNNING = ("queued", "in_progress")
 _REASON_FIELDS = ("finish_reason", "finishReason", "stop_reason", "stopReason", "done_reason")
 """The first field found is used, because vLLM has both `finish_reason` and an unrelated `stop_reason`."""
 _RELAYED_REASON_PATHS = (
-    ("native_finish_reason",),  # OpenRouter's. The others are LiteLLM's.
+    ("native_finish_reason",),  # OpenRouter uses this path, and LiteLLM uses the others.
     ("provider_specific_fields", "native_finish_reason"),
     ("message", "provider_specific_fields", "native_finish_reason"),
     ("message", "provider_specific_fields", "stop_reason"),
     ("delta", "provider_specific_fields", "native_finish_reason"),
     ("delta", "provider_specific_fields", "stop_reason"),
 )
-"""As in `{"finish_reason": "stop", "provider_specific_fields": {"native_finish_reason": "MALFORMED_RESPONSE"}}`."""
+"""Where relays put the provider's original reason, as in `{"native_finish_reason": "MALFORMED_RESPONSE"}`."""
 # The nested fields to search for a reason. An *envelope* is a reply, or the content of one of these fields.
 _WRAPPERS = (
     *("choices", "candidates", "chunk", "data", "delta", "message", "messageStop"),
@@ -62,12 +62,12 @@ def classify_reason(reason: object) -> Ending | None:
 
 
 def classify_ending(reply: Any) -> Ending | None:
-    """Return why a response, its items or its stream ended early, or None. The last reason is used."""
+    """Return why a reply or stream ended early, or None if it ended normally. The last finish reason is used."""
     return classify_reason(find_reason(reply))
 
 
 def find_reason(reply: Any) -> object:
-    """Return the provider's last reason in a response, its items or its stream, or None."""
+    """Return the last finish reason in a reply or stream, or None."""
     return next(_iterate_reasons(reply, 0), None)
 
 
@@ -87,7 +87,7 @@ def is_refusal(reason: object) -> bool:
 
 
 def _spell_reason(reason: object) -> str:
-    """Return a reason as a string, or "". If Vercel's SDK has no name for it, use the provider's."""
+    """Convert a finish reason to a string. If Vercel's SDK does not recognise it, use the provider's original."""
     if isinstance(reason, Mapping):
         unified = reason.get("unified")
         reason = reason.get("raw") if unified in _NO_REASONS else unified
@@ -96,7 +96,7 @@ def _spell_reason(reason: object) -> str:
 
 
 def _iterate_reasons(envelope: Any, depth: int) -> Iterator[object]:
-    """Yield the reasons in a reply's envelopes, last first, ignoring anything inside a call or hosted tool."""
+    """Yield the finish reasons in a reply, last first. Anything inside a tool call is ignored."""
     if depth > _MAX_DEPTH:
         return
     if isinstance(envelope, list | tuple):
@@ -108,7 +108,7 @@ def _iterate_reasons(envelope: Any, depth: int) -> Iterator[object]:
     if reason := _read_reason(envelope, is_nested=depth > 0):
         yield reason
     match envelope:
-        # In JSON, a Vercel SDK result only has its reason here.
+        # A serialised Vercel SDK result only includes the reason in its last step.
         case {"steps": [*_, {"finishReason": _} as step]}:
             yield from _iterate_reasons(step, depth + 1)
         case _:
@@ -119,7 +119,7 @@ def _iterate_reasons(envelope: Any, depth: int) -> Iterator[object]:
 
 
 def _read_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
-    """Return the reason that an envelope states in its own fields, or None."""
+    """Return the finish reason in an object's own fields, or None."""
     if reason := _read_relayed_reason(envelope):
         return reason
     for name in _REASON_FIELDS:
@@ -136,7 +136,7 @@ def _read_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
 
 
 def _read_relayed_reason(choice: Mapping[str, Any]) -> object:
-    """Return the provider's original reason for an early end, if a relay replaced it with an OpenAI one."""
+    """Return the provider's original finish reason, if a relay replaced it and it indicates an early end."""
     if not choice.get("finish_reason"):
         return None
     for path in _RELAYED_REASON_PATHS:
@@ -149,7 +149,7 @@ def _read_relayed_reason(choice: Mapping[str, Any]) -> object:
 
 
 def _infer_reason(envelope: Mapping[str, Any], *, is_nested: bool) -> object:
-    """Return a reason for OpenAI's Responses and Google's Interactions, which have a status instead."""
+    """Infer a finish reason for OpenAI's Responses and Google's Interactions APIs, which report a status instead."""
     match envelope:
         case {"incomplete_details": {"reason": "content_filter"}}:
             return "content_filter"

@@ -12,7 +12,7 @@ _LONGEST_TAG = len("<reasoning>")
 
 
 class LiveWords:
-    """The text of a turn's replies, separated by blank lines.
+    """Collects the displayable text of a turn's replies, separated by blank lines.
 
     A leading `<think>` block is omitted, and half of a surrogate pair is buffered until the rest arrives.
     """
@@ -46,7 +46,10 @@ class LiveWords:
         self._buffer, self._has_begun = "", True
 
     def end(self, stored_text: str) -> list[str]:
-        """Return the part of the stored reply that has not been shown yet, which is all of it if no chunk had text."""
+        """Finish the reply, and return any text that has not been shown yet.
+
+        If no chunk had text, that is all of it.
+        """
         rest = join_pieces([self._buffer]) if self._has_begun else stored_text
         pieces = self._separate(rest) if rest else []
         if self._has_begun or rest:
@@ -60,7 +63,7 @@ class LiveWords:
         return [separator + words]
 
     def _skip_reasoning(self, piece: str) -> None:
-        """Drop leading reasoning from the buffer as soon as speech follows it."""
+        """Remove leading reasoning from the buffer once the actual answer starts."""
         if self._is_in_reasoning and ">" not in piece:  # Reading the block again for each piece would be quadratic.
             return
 

@@ -57,7 +57,7 @@ _API_FIELDS = (
 )
 """These fields are also allowed alongside `text`. Any other unknown field is treated as a misspelling."""
 _REPLY_FIELD_TYPES: Mapping[str, Any] = {"metadata": Mapping, "created": str | date, "name": str, "title": str}
-"""In a reply, a field with one of these names but a different type belongs to the provider."""
+"""The expected types of our own fields in a reply. A field with any other type must belong to the provider."""
 # The reply fields that are exempt from `strip_request`.
 _KEPT_WHOLE = frozenset((*_OWN_FIELDS, *_API_FIELDS, *CALL_FIELDS, "parts"))
 _ROLES = {"developer": "system", "model": "assistant"}
@@ -67,14 +67,15 @@ _NO_WORDS_FOUND = (
     "no words were found in it; pass the model's message, its parts, its text, or a list of its stream's chunks"
 )
 _SPARE_BYTES = 30_000
-"""The space that oversized calls and results leave for their message's other fields."""
+"""The space reserved for a message's other fields when an oversized call or result is truncated."""
 
 
 def convert_message(message: Any, *, offers_calls: bool = False, on_loss: OnLoss | None = None) -> Any:
-    """Convert a message to have a plain `text`, ready for validation by the request model. Raises ValueError.
+    """Convert a model API message to our format, with the content as plain `text`. Raises ValueError.
 
-    `offers_calls` means that its calls have not run yet, so it counts as truncated if their arguments cannot be stored.
-    Values of the wrong type are passed through for the request model to report. `on_loss` applies to tool results.
+    Pass `offers_calls` if the message's tool calls have not run yet. The message is then marked as truncated if their
+    arguments cannot be stored. `on_loss` is used for tool results. Values of the wrong type are passed through, so that
+    validation reports them.
     """
     if not isinstance(message, Mapping):
         return message
@@ -129,7 +130,7 @@ def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
 
 
 def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Split a message into its standard fields (with a normalised role, and without `content`) and its extras."""
+    """Split a message into standard fields and extras. The role is normalised, and `content` is left out."""
     has_api_field = any(name in message for name in ("content", *_API_FIELDS))
     has_api_form = message.get("type") == "message" or (has_api_field and "text" not in message)
     # APIs can add any field. In our own format, unknown fields are kept so that they are rejected as misspellings.
@@ -148,7 +149,7 @@ def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str,
 
 
 def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tuple[object, dict[str, Any]]:
-    """Return the text in a message's content, and the extras for everything else in it. Raises ValueError."""
+    """Split a message's content into its text and extras. Raises ValueError."""
     if role == "tool" and not _is_content(content):
         return format_result(content, on_loss=on_loss), {}
     if not isinstance(content, list | tuple):
@@ -172,12 +173,12 @@ def _drop_redundant(extras: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _select_reply_fields(message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a reply's fields other than role and content, removing echoes of the request from unknown fields."""
+    """Select the fields of a reply to keep, apart from role and content. Copies of the request are removed."""
     known, unknown = {}, {}
     for name, value in message.items():
         if name not in _KEPT_WHOLE:
             unknown[name] = value
-        # Of our own field names, only those in `_REPLY_FIELD_TYPES` pass, because nothing is an instance of `()`.
+        # Drop our own field names unless they are listed in `_REPLY_FIELD_TYPES`. Nothing is an instance of `()`.
         elif name not in _OWN_FIELDS or (value and isinstance(value, _REPLY_FIELD_TYPES.get(name, ()))):
             known[name] = value
     return {**known, **strip_request(unknown)}
@@ -193,14 +194,13 @@ def _has_broken_off(reply: Any, message: Mapping[str, Any]) -> bool:
 
 
 def _read_streamed_steps(events: Sequence[Any]) -> dict[str, Any]:
-    """Return the metadata for a stream's open calls, and for the calls that its SDK ran, with their results."""
+    """Extract a stream's tool calls as metadata, including the results of any calls that the SDK ran itself."""
     items = join_streamed_items(events)
     fields = {"tool_calls": format_open_calls(items), "parts": format_finished(list_finished(items))}
     return {name: value for name, value in fields.items() if value}
 
 
 def _is_content(value: object) -> bool:
-    """Return whether a value is a text, a list of parts or missing."""
     if isinstance(value, list | tuple):
         return all(isinstance(part, str | Mapping | None) for part in value)
     return isinstance(value, str | None)
@@ -216,7 +216,10 @@ def _read_parts(content: Any, *, by_assistant: bool) -> tuple[str, list[Any]]:
 
 
 def _complete_result(message: dict[str, Any]) -> dict[str, Any]:
-    """Repair a result's text, and record any hits in it as `given`, so that undos and erasures can find them."""
+    """Repair a tool result's text.
+
+    Any search hits in it are recorded as `given`, so that erasures and undos find them.
+    """
     if not isinstance(message.get("text"), str):
         return message
     given = [{"id": hit["id"], "version": hit["version"]} for hit in find_hits(message["text"])]
@@ -225,7 +228,7 @@ def _complete_result(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict[str, Any]:
-    """Select the metadata. Oversized calls keep their id and name, and oversized results their id and both ends.
+    """Select the metadata to store. Oversized calls keep their id and name, and oversized results lose their middle.
 
     Tools run with the stored arguments, so any that would be altered, such as Base64 files, are stored as JSON text.
     """
@@ -251,7 +254,7 @@ def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict
 
 
 def _restore_calls(extras: dict[str, Any], calls: list[dict[str, str]], *, offers_calls: bool) -> dict[str, Any]:
-    """Restore a message's open calls as `tool_calls` if selecting the extras damaged them."""
+    """If selecting the metadata damaged any pending tool calls, store them again as `tool_calls`."""
     if not calls or calls == list_calls(extras):
         return extras
 
@@ -304,7 +307,7 @@ def _fit_calls(calls: list[dict[str, str]]) -> list[dict[str, Any]]:
 
 
 def _cut_results(parts: object) -> list[dict[str, Any]]:
-    """Return the results in `parts` with text content, truncated so that they all fit in one message."""
+    """Extract the tool results from `parts`, and truncate their text so that they all fit in one message."""
     results = [*filter(is_result, map(unwrap, parts))] if isinstance(parts, list) else []
     content_fields = [*map(find_content_field, results)]
     contents = [result.get(name, "") for result, name in zip(results, content_fields, strict=True)]
@@ -335,7 +338,10 @@ def _move_reasoning_to_metadata(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_known_silence(message: Mapping[str, Any], content: Any, metadata: Mapping[str, Any]) -> bool:
-    """Return whether a reply without text has only tool calls or reasoning, was blocked, or is clearly empty."""
+    """Return whether a reply legitimately has no text.
+
+    This is the case if it only has tool calls or reasoning, was blocked, or is clearly empty.
+    """
     if list_calls(metadata) or _list_plain_finished(metadata) or explains_silence(metadata):
         return True
     if is_stream(content):

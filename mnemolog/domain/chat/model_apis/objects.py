@@ -57,7 +57,7 @@ def _dump_model(model: Any) -> Any:
     aliases = {"by_alias": True} if type(model).__module__.startswith(SDKS_WITH_ALIASES) else {}
     # SDKs build their objects without validation, so a compatible server's field may have another type.
     fields = model.model_dump(exclude_none=True, warnings=False, **aliases)
-    if not isinstance(fields, dict):  # A root model.
+    if not isinstance(fields, dict):  # A root model may not dump to a dict.
         return fields
 
     if _get_class_name(model) in _JOINED_STREAMS and _may_end_within_call(fields):
@@ -68,7 +68,7 @@ def _dump_model(model: Any) -> Any:
 
 
 def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert fields like `{"type": "ai", "content": "Hi", "response_metadata": {"finish_reason": "stop"}}`."""
+    """Convert a dumped LangChain message, such as `{"type": "ai", "content": "Hi"}`, to a message with a role."""
     message: dict[str, Any] = {"role": _LANGCHAIN_ROLES[str(fields["type"])]}
     for name in _LANGCHAIN_FIELDS:
         message[name] = fields.get(name)
@@ -83,12 +83,11 @@ def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _get_class_name(value: object) -> str:
-    """Return the name of a value's class, without type arguments as in `ParsedMessage[Order]`."""
     return type(value).__name__.partition("[")[0]
 
 
 def _may_end_within_call(response: Mapping[str, Any]) -> bool:
-    """Return whether a joined stream has no finish reason and ends with a call that may be truncated.
+    """Return whether a stream may have been cut off in the middle of its last tool call.
 
     Anthropic's SDK closes truncated JSON, so the call can look complete.
     """

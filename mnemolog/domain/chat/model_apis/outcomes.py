@@ -17,7 +17,8 @@ Failure = Literal["failed", "denied"]
 FAILURE = "mnemolog.failure"
 """Marks a result whose call did not succeed. Its value is a `Failure`."""
 _FAILURES: Mapping[str, Failure] = {
-    **dict.fromkeys(("error", "failed"), "failed"),  # The `status` of Bedrock, LangChain and OpenAI's Responses.
+    # Bedrock, LangChain and OpenAI's Responses API use these as the `status`.
+    **dict.fromkeys(("error", "failed"), "failed"),
     # Vercel's part, event and output types, and its UI message states.
     **dict.fromkeys(("tool-error", "tool-input-error", "tool-output-error"), "failed"),
     **dict.fromkeys(("output-error", "error-text", "error-json"), "failed"),
@@ -34,7 +35,7 @@ class Outcome(NamedTuple):
 
 
 class Finished(NamedTuple):
-    """A `call` as `read_call` returns it, with its outcome."""
+    """A tool call, in the format of `read_call`, together with its outcome."""
 
     call: dict[str, str]
     outcome: Outcome
@@ -71,13 +72,16 @@ def read_failure(result: Item) -> Failure | None:
 
 
 def find_failures(results: Mapping[str, object]) -> dict[str, Failure]:
-    """Return the failed tool results, by key. Only Vercel's outputs count, as a `status` could be the tool's data."""
+    """Return the failed tool results by key.
+
+    Only Vercel's output types are checked, because a `status` field could be part of the tool's data.
+    """
     kinds = {key: value.get("type") for key, value in results.items() if isinstance(value, Mapping)}
     return {key: _FAILURES[str(kind)] for key, kind in kinds.items() if kind in _FAILED_OUTPUTS}
 
 
 def list_finished(items: Iterable[Item]) -> list[Finished]:
-    """Return the calls to the program's own tools whose results are in the same reply."""
+    """Return the tool calls that have a result in the same reply. Calls that the provider runs are skipped."""
     return [Finished(calls.read_call(call), read_outcome(result)) for call, result in calls.pair_finished(items)]
 
 

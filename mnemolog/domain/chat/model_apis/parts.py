@@ -120,7 +120,7 @@ def _find_media_kind(part: Any) -> str | None:
 
 
 def _find_named_kind(part: Mapping[str, Any]) -> str | None:
-    """Return the kind of media given by a part's type, or by its field name for Gemini and Bedrock."""
+    """Detect the kind of media from a part's type. Gemini and Bedrock use the field name instead."""
     names = [part["type"]] if part.get("type") else [name for name, field in part.items() if field]
     for name in names:
         if isinstance(name, str) and name in _MEDIA_KINDS:
@@ -129,7 +129,7 @@ def _find_named_kind(part: Mapping[str, Any]) -> str | None:
 
 
 def _find_mime_kind(part: Mapping[str, Any]) -> str | None:
-    """Return the kind of media for a MIME type in a part, or one level below it."""
+    """Detect the kind of media from a MIME type in a part or in one of its direct children."""
     nested = [field for field in part.values() if isinstance(field, Mapping)]
     for fields in (part, *nested):
         for name in _MIME_FIELDS:

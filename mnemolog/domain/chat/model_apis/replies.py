@@ -25,7 +25,7 @@ _REQUEST_FIELD = re.compile(
     r"|system|context|contents|tools|body",
     re.IGNORECASE,
 )
-"""Such as `instructions`, `chat_history` or `system_prompt`."""
+"""Matches fields that echo the request, such as `instructions`, `chat_history` or `system_prompt`."""
 _MAX_DEPTH = 24
 
 
@@ -39,7 +39,7 @@ def find_message(reply: Any) -> Mapping[str, Any]:
 
 
 def flatten_content(content: Sequence[Any]) -> list[Any]:
-    """Flatten a reply's list into parts. It may contain messages among other items, or pieces of one text."""
+    """Flatten a reply's content into a list of parts. The content may include nested messages or text fragments."""
     if all(element is None or isinstance(element, str) for element in content):
         return [join_pieces([element or "" for element in content])]
     # A response may include the conversation that it continues.
@@ -88,7 +88,7 @@ def _unwrap(reply: Mapping[str, Any]) -> Any:
     Message cases come first, so that a message's fields are not mistaken for wrappers.
     """
     match reply:
-        # Gemini's message.
+        # This is Gemini's message format.
         case {"role": "model" | "assistant", "parts": [*parts]} if not (reply.get("content") or reply.get("text")):
             return {"content": _merge_texts(parts)}
         case {"role": str()} | {"content": str() | [*_]} if "outputs" not in reply:
@@ -111,7 +111,7 @@ def _unwrap(reply: Mapping[str, Any]) -> Any:
 
 
 def _merge_texts(parts: Sequence[Any]) -> list[Any]:
-    """Replace text parts with bare strings, which are joined without a separator, as Gemini's parts require."""
+    """Replace text parts with plain strings, so that they are joined without a separator, as Gemini requires."""
     return [part if (text := get_text(part)) is None else text for part in parts]
 
 

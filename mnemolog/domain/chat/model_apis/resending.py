@@ -25,18 +25,18 @@ _FORM_ERRORS = (AttributeError, KeyError, RecursionError, TypeError, ValueError)
 """These errors mean that a reply only resembles a known format."""
 _ANTHROPICS_PARTS = {"text": "text", "image": "source", "document": "source"}
 _RESPONSES_PARTS = {"input_text": "text", "input_image": "type", "input_file": "type"}
-"""The part types allowed in a result, each with a field that distinguishes it from other APIs' parts."""
+"""The part types that each API allows in a tool result, mapped to a field that identifies that API's format."""
 
 
 class Result(NamedTuple):
-    """The stored `text` of a call's result. If the tool returned a list, `parts` is that list."""
+    """A tool call's result. `text` is the stored form, and `parts` is the original list if the tool returned one."""
 
     call_id: str
     text: str
     parts: Sequence[Any] = ()
 
     def choose_content(self, forms: Mapping[str, str]) -> str | list[Any]:
-        """Return the parts if they include media and all match one of the `forms`, and otherwise the text."""
+        """Choose what to send to the model. Parts are only used if they include media and the API supports them all."""
         content_fields = [
             forms.get(str(part.get("type"))) if isinstance(part, Mapping) else None for part in self.parts
         ]
@@ -66,7 +66,7 @@ def join_reply(reply: Any) -> Item:
 
 
 def format_step(message: Item, results: Results) -> list[Item] | None:
-    """Return the messages for a joined reply and its results.
+    """Format a reply and its tool results as messages for the next request.
 
     OpenAI's Chat Completions and Responses, and Anthropic, are supported. Other formats return None.
     """
@@ -126,7 +126,7 @@ def _format_anthropic(blocks: Sequence[Item], results: Results) -> list[Item] | 
 
 
 def _list_anthropic_blocks(blocks: Sequence[Item]) -> list[Item]:
-    """Return a reply's blocks for a request, without the blank text that Anthropic streams but then rejects."""
+    """Prepare Anthropic blocks for a request. Blank text is dropped, because Anthropic streams it but rejects it."""
     return [_drop_reply_fields(block) for block in blocks if block.get("type") != "text" or block["text"].strip()]
 
 
@@ -152,7 +152,6 @@ def _format_output_item(item: Item) -> Item:
 
 
 def _answer_all(results: Results, call_ids: Sequence[object]) -> bool:
-    """Return whether the results are for exactly these calls, in this order."""
     return [result.call_id for result in results] == call_ids
 
 
@@ -164,7 +163,7 @@ def _join_stream(events: Sequence[Item]) -> Item | None:
     """Join a stream into a reply, or return None if any part of it cannot be joined reliably."""
     # OpenAI's stream helper wraps each chunk, and repeats its content in additional events.
     events = [event["chunk"] for event in events if "chunk" in event] or events
-    events = [event["data"] if event.keys() == {"data"} else event for event in events]  # Mistral's envelope.
+    events = [event["data"] if event.keys() == {"data"} else event for event in events]  # Unwrap Mistral's envelope.
 
     if all("choices" in event for event in events):
         return _join_chat_chunks(events)
@@ -205,7 +204,7 @@ def _has_structured_piece(delta: Item) -> bool:
 
 
 def _join_anthropic_events(events: Sequence[Item]) -> Item:
-    """Join events like `{"type": "content_block_delta", "index": 0, "delta": {"text": "Hi", …}}` by their blocks."""
+    """Assemble Anthropic's stream events into a message with complete content blocks."""
     # Each draft is a block's initial state and the pieces of each of its fields. `places` maps an event's index to the
     # latest draft with that index.
     drafts: list[tuple[Item, dict[str, list[str]]]] = []
@@ -225,7 +224,7 @@ def _join_anthropic_events(events: Sequence[Item]) -> Item:
 
 
 def _build_block(start: Item, pieces: Mapping[str, Sequence[str]]) -> Item:
-    """Append the pieces to a block's fields. A call's arguments arrive as `partial_json`, and become its `input`."""
+    """Assemble a content block from its pieces. A tool call's `partial_json` is parsed into its `input`."""
     block = {**start, **{name: join_pieces([start.get(name) or "", *pieces[name]]) for name in pieces}}
     if arguments := block.pop("partial_json", ""):
         block["input"] = json.loads(arguments)

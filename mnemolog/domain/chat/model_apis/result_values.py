@@ -16,9 +16,9 @@ from typing import Any
 MOST_ELEMENTS = 100_000
 """A limit is needed because generators can be infinite."""
 _CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
-"""The methods for SQLAlchemy rows, Polars frames, Arrow tables, pandas series, NumPy arrays and Polars series."""
+"""The conversion methods of SQLAlchemy, Polars, Arrow, pandas and NumPy objects."""
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
-"""Such as `<shop.Order object at 0x7f3a>`."""
+"""Matches a default repr, such as `<shop.Order object at 0x7f3a>`."""
 
 
 class FailedRead:
@@ -38,13 +38,13 @@ def unpack_value(value: Any) -> Any:
     if isinstance(value, Mapping | list | tuple | str | bytes | bytearray | memoryview | BaseException | Enum):
         return value
 
-    with suppress(Exception):  # The object only resembles a known kind, so its `str` is stored.
+    with suppress(Exception):  # If the object is not what it seemed to be, fall back to its `str`.
         return _unpack_container(value)
     return value
 
 
 def describe_value(value: object) -> str | None:
-    """Return the `str` of an object without readable values, or None if that is just its address."""
+    """Return an object's `str`, or None if that only shows its memory address."""
     text = str(value)
     return None if _ADDRESS.fullmatch(text) else text
 
@@ -65,7 +65,8 @@ def _unpack_container(value: Any) -> Any:
         names = [*value.keys()]
         return dict(value) if len(set(names)) == len(names) else [*zip(names, value, strict=True)]
 
-    has_own_text = kind.__str__ is not object.__str__  # For example, a network yields millions of addresses.
+    # Some objects should not be iterated. For example, an IP network yields millions of addresses.
+    has_own_text = kind.__str__ is not object.__str__
     if isinstance(value, Iterator | Collection) or (isinstance(value, Iterable) and not has_own_text):
         return _read_elements(value)
     return value

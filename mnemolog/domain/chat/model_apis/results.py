@@ -14,17 +14,17 @@ from mnemolog.domain.chat.model_apis.result_values import FailedRead, describe_v
 from mnemolog.domain.values.sizes import COMMAND_LIMIT, FACT_VALUE_LIMIT
 
 RESULT_BYTES = 1_000_000
-"""The size, as JSON, that an oversized result is truncated to."""
+"""Oversized results are truncated to this size, measured as JSON."""
 _SEAL_BYTES = 256
-"""What the sequencer adds to a message's fact: a salt, a digest, its number and its question's id."""
+"""The space needed for the fields that the sequencer adds to a message, such as its salt and digest."""
 _FIELD_BYTES = 10_000
-"""The bytes that a result's message needs besides its text and call id, mostly for `given`."""
+"""The space reserved for a result message's other fields, mainly `given`."""
 RESULT_FIELDS = ("messages", "results")
 """The request and event fields that may contain results. Invalid text in them is repaired rather than rejected."""
 _MOST_CHARACTER_BYTES = 6  # a control character, which JSON writes as \u0001
 _PLACEHOLDER_BYTES = 100  # room for "[… 1,234 characters are not stored …]"
 _MOST_BROKEN_SHARE = 0.1
-"""Text in a legacy encoding has few invalid UTF-8 bytes, whereas compressed data has about 40%."""
+"""Data with a higher share of invalid UTF-8 is treated as binary. Compressed data has about 40%."""
 OnLoss = Callable[[str, Exception | None], object]
 """Called with the name of a type that cannot be serialised, and any error raised while reading it."""
 _Bytes = bytes | bytearray | memoryview
@@ -79,7 +79,7 @@ def format_request(results: Mapping[str, Any], other_fields: Any = None) -> dict
 
 
 def fit_beside(text: str, other_fields: Mapping[str, Any]) -> str:
-    """Return a result's text, truncated only if its message could not otherwise be stored with these fields."""
+    """Truncate a result's text if it would not fit in a message together with the other fields."""
     room = FACT_VALUE_LIMIT - _SEAL_BYTES - measure_json(other_fields)
     return text if measure_json(text) <= room else fit_result(text, min(room, RESULT_BYTES))
 
@@ -115,7 +115,7 @@ class _ResultWriter:
     def __init__(self) -> None:
         self.losses: dict[str, Exception | None] = {}
         self._entered: dict[int, object] = {}
-        """The values being converted, and those that led to a cycle, by id."""
+        """Tracks the values that are being converted or that are part of a cycle, by id."""
         self._cycle_count = 0
 
     def write(self, result: Any) -> str:
@@ -142,7 +142,7 @@ class _ResultWriter:
         try:
             return self._convert(value, depth)
         except Exception as error:
-            # Infinite nesting may also branch, so give up at its root.
+            # Infinitely nested values may also branch, so give up on the whole value rather than on each branch.
             if isinstance(error, RecursionError) and depth > 1:
                 raise
             return self._make_placeholder(value)
@@ -153,7 +153,8 @@ class _ResultWriter:
 
     def _convert(self, value: Any, depth: int) -> Any:
         """Return a JSON-compatible value, with placeholders for binary data."""
-        if isinstance(value, Enum):  # Tool schemas use the values, so the model can pass this one back.
+        # Use the enum's value, which matches the tool's schema, so that the model can pass it back.
+        if isinstance(value, Enum):
             value = value.value
         if not isinstance(value, _Scalar):
             value = unpack_value(_dump_fields(value))
@@ -175,7 +176,7 @@ class _ResultWriter:
         return self._make_placeholder(value) if text is None else text
 
     def _convert_mapping(self, fields: Mapping[Any, Any], depth: int) -> dict[Any, Any]:
-        """Convert a mapping, treating Base64 next to a media type as media data."""
+        """Convert a mapping. If it has a MIME type, any Base64 in it is replaced with a placeholder."""
         mime_type = next((fields[name] for name in _MIME_FIELDS if isinstance(fields.get(name), str)), "")
 
         plain = {}

@@ -13,10 +13,10 @@ from mnemolog.domain.chat.model_apis.events import is_boundary, open_event, read
 from mnemolog.domain.chat.model_apis.replies import is_chunk
 
 _TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
-"""Such as `tool_calls`, `server_tool_use` or `web_search_call`."""
+"""Matches names such as `tool_calls`, `server_tool_use` or `web_search_call`."""
 _REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)  # such as `finish_reason` or `blockReason`
-# Such as `end_turn` or `MAX_TOKENS`.
+# Matches normal finish reasons, such as `end_turn` or `MAX_TOKENS`.
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
 # The names of fields and events that contain no text, such as `usageMetadata`, `safetyRatings` or `ping`.
 _BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
@@ -24,7 +24,10 @@ _MAX_DEPTH = 4
 
 
 def explains_silence(metadata: Mapping[str, Any]) -> bool:
-    """Return whether a converted message shows that its model called a tool, only reasoned, was blocked or ended."""
+    """Return whether a message's metadata explains why it has no text.
+
+    The model may have called a tool, produced only reasoning, been blocked, or simply stopped.
+    """
     parts = _list_parts(metadata)
     kinds_by_part = [_list_kinds(part) for part in parts]
     if _names_tool([*metadata, *(kind for names in kinds_by_part for kind in names)]) or _is_blocked(
@@ -37,7 +40,11 @@ def explains_silence(metadata: Mapping[str, Any]) -> bool:
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
-    """Return whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
+    """Return whether there is a good reason why a stream has no text.
+
+    The model may have called a tool, produced only reasoning, or been blocked. A stream also passes if its format is
+    known or all its events are empty.
+    """
     kinds = [kind for event in events for kind in _list_kinds(event)]
     if _names_tool(kinds) or _names_reasoning(kinds) or _is_blocked(events):
         return True
@@ -46,7 +53,6 @@ def explains_silent_stream(events: Sequence[Any]) -> bool:
 
 
 def _names_tool(names: Sequence[Any]) -> bool:
-    """Return whether any name refers to a tool call, including one that the provider runs."""
     return any(_TOOL_USE.search(str(name)) for name in names)
 
 
@@ -90,7 +96,7 @@ def _list_parts(metadata: Mapping[str, Any]) -> list[Any]:
 
 
 def _list_kinds(part: Any) -> list[str]:
-    """Return the type and field names that describe a part's content, including nested ones, as in stream events.
+    """Collect the type and field names that indicate what a part contains, including nested ones.
 
     `{"type": "block_start", "block": {"type": "thinking"}}` gives "block_start", "block" and "thinking".
     """

@@ -27,9 +27,9 @@ from mnemolog.domain.chat.model_apis.replies import find_message, list_parts
 _INDEX_FIELDS = ("index", "output_index", "contentBlockIndex")
 _PIECE_FIELDS = ("delta", "toolUse", "partial_json", "arguments", "input", "inputTextDelta", "argsTextDelta")
 _OPENING = re.compile("(?:start|added|delta)$", re.IGNORECASE)
-"""The name of an event with an unfinished call, such as `content_block_start` or `response.output_item.added`."""
+"""Matches events that contain an unfinished call, such as `content_block_start` or `response.output_item.added`."""
 _CLOSING = re.compile("(?:stop|done|end|completed|available|^tool-call)$", re.IGNORECASE)
-"""The name of an event that ends a call, such as `contentBlockStop` or `tool-input-available`."""
+"""Matches events that end a call, such as `contentBlockStop` or `tool-input-available`."""
 _JSON_SYNTAX = re.compile(r'[{}"\\]')
 
 
@@ -46,7 +46,6 @@ class _ObjectReader:
         """The position of the character after a backslash, relative to the current piece."""
 
     def read(self, pieces: Sequence[str]) -> None:
-        """Read the pieces that have arrived since the last call."""
         for place in range(self._piece_count, len(pieces)):
             if self._has_ended:
                 self.is_whole = self.is_whole and not pieces[place].strip()
@@ -75,7 +74,7 @@ class _ObjectReader:
 
 
 class _Draft:
-    """A call, result or step start, with the argument pieces received for it so far."""
+    """A call, result or step marker that is being assembled from a stream."""
 
     def __init__(self, item: dict[str, Any]) -> None:  # Not a dataclass, because every hook loads this module.
         self.item = item
@@ -96,7 +95,7 @@ class _Draft:
         _add_partial_arguments(self.item, fragment.get("partial_args") or fragment.get("partialArgs"))
 
     def build(self) -> Item:
-        """Return the item with its joined pieces as arguments, unless an event supplied the complete arguments."""
+        """Build the item from the pieces received, unless an event has already supplied the complete arguments."""
         if calls.get_arguments(self.item) or not self.pieces:
             return self.item
         return {**self.item, "arguments": join_pieces(self.pieces)}
@@ -109,7 +108,7 @@ class _Draft:
         return self.is_open
 
     def has_whole_arguments(self) -> bool:
-        """Return whether the arguments are complete, either as pieces that form a JSON object or as a parsed object."""
+        """Return whether the arguments received so far form a complete JSON object."""
         if not self.pieces or not self.pieces[-1].rstrip().endswith("}"):
             return any(isinstance(self.item.get(name), Mapping) for name in ("arguments", "args"))
         self._reader.read(self.pieces)
@@ -117,18 +116,16 @@ class _Draft:
 
 
 class _Drafts:
-    """The calls and results in a stream so far, in order."""
-
     def __init__(self) -> None:
         self.all: list[_Draft] = []
         self._by_id: dict[str, _Draft] = {}
         self._by_index: dict[int | None, _Draft] = {}  # None maps to the newest call, for streams without indexes
 
     def add_event(self, event: Item) -> None:
-        """Merge a stream event into the drafts: whole calls and results, call fragments, or a piece of arguments."""
+        """Merge a stream event into the drafts."""
         name, payload = open_event(event)
         index = _get_index(payload) if name else None
-        if name and read_event(event):  # text means that the model has seen the earlier results
+        if name and read_event(event):  # New text means that the model has seen the earlier results.
             self._add_item(NEXT_STEP, index)
             return
 
@@ -142,7 +139,8 @@ class _Drafts:
         for item in items:
             if name == "content_block_start" and self._reuses_id(item, index):
                 self._begin({**item}, index)
-                self._by_id[calls.get_id(item)] = _Draft({})  # Two calls share this id, so it identifies neither.
+                # Two calls share this id, so it cannot be used to identify either.
+                self._by_id[calls.get_id(item)] = _Draft({})
             else:
                 self._add_item(item, index)
         for fragment in fragments:
@@ -152,7 +150,6 @@ class _Drafts:
         self._track_boundary(name, payload, self.all[known_count:])
 
     def _reuses_id(self, item: Item, index: int | None) -> bool:
-        """Return whether a call at a new index has the id of an earlier call."""
         return index not in self._by_index and calls.is_call(item) and calls.get_id(item) in self._by_id
 
     def _track_boundary(self, name: str, event: Item, new_drafts: Sequence[_Draft]) -> None:
@@ -167,7 +164,7 @@ class _Drafts:
         return self._by_id.get(calls.get_id(event)) if index is None else self._by_index.get(index)
 
     def _add_item(self, item: Item, index: int | None) -> None:
-        """Add the start of a step, a result or a call. A call with a known id updates its draft."""
+        """Add a step marker, a result or a call. If the call's id is already known, update its draft instead."""
         if item is NEXT_STEP:
             if self.all and self.all[-1].item != NEXT_STEP:
                 self.all.append(_Draft({**item}))
@@ -182,7 +179,7 @@ class _Drafts:
             self._begin({**item}, index).is_open = _will_continue(item)
 
     def _add_fragment(self, fragment: Item, index: int | None) -> _Draft:
-        """Merge a fragment into its call, or begin a new call with it. Return that call."""
+        """Merge a fragment into its call, starting a new call if necessary. Return the call."""
         own_index = _get_index(fragment)
         if own_index is not None:
             index = own_index
@@ -200,7 +197,10 @@ class _Drafts:
         return draft
 
     def _add_piece(self, event: Item, index: int | None) -> None:
-        """Append a piece of arguments to its call. It may be nested: `{"delta": {"toolUse": {"input": "7}"}}}`."""
+        """Append a piece of arguments to its call.
+
+        The piece may be nested, as in `{"delta": {"toolUse": {"input": "7}"}}}`.
+        """
         draft = self._find_draft(event, index)
         piece: Any = event
         while isinstance(piece, Mapping):
@@ -217,17 +217,17 @@ class _Drafts:
 
 
 def join_streamed_calls(events: Sequence[Any]) -> list[dict[str, Any]]:
-    """Return the calls in a stream that the program must run, as OpenAI's `tool_calls`."""
+    """Assemble the tool calls in a stream that the program must run, in OpenAI's `tool_calls` format."""
     return format_open_calls(join_streamed_items(events))
 
 
 def join_streamed_items(events: Sequence[Any]) -> list[Item]:
-    """Return the calls and results in a stream, as the parts of a whole reply."""
+    """Assemble a stream's calls and results into the parts that a non-streamed reply would have."""
     return [draft.build() for draft in _read_drafts(events)]
 
 
 def format_open_calls(items: Sequence[Item]) -> list[dict[str, Any]]:
-    """Return the open calls among a stream's items, as OpenAI's `tool_calls`."""
+    """Convert the calls that are still waiting for a result to OpenAI's `tool_calls` format."""
     open_calls = map(calls.read_call, calls.select_open_calls(items))
     return [calls.format_call(call) for call in open_calls if call["name"]]
 
@@ -250,14 +250,14 @@ def _read_drafts(events: Sequence[Any]) -> list[_Draft]:
 
 
 def _split_event(name: str, payload: Item) -> tuple[list[Item], list[Item]]:
-    """Return an event's items and fragments. For chunks, `name` is ""."""
+    """Split an event into complete items and call fragments. `name` is "" for chunks."""
     message = find_message(payload)
     langchain_fragments = calls.list_field_calls(message, ["tool_call_chunks"])
     fragments = calls.list_field_calls(message)
 
     wraps_fragments = is_piece(name) and fragments
     if name and not wraps_fragments and (calls.is_call(payload) or calls.is_result(payload)):
-        return [payload], langchain_fragments  # Nothing inside its arguments or its output is a call.
+        return [payload], langchain_fragments  # Do not look for further calls inside its arguments or output.
     if langchain_fragments:  # The rest of the chunk is just LangChain's guess and the provider's raw pieces.
         return [], langchain_fragments
     return [*_find_items(name, payload, message)], fragments
@@ -274,7 +274,7 @@ def _will_continue(call: Item) -> bool:
 
 
 def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
-    """Yield the calls and results in an event's fields and message, and a new step for any text."""
+    """Yield the calls and results in an event. Any text yields a step marker."""
     # A call can be in any field, such as `content_block` or `item`. Skip Vercel's `data-…` and `raw` events, which
     # carry program and provider data.
     candidates = [*event.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
@@ -292,7 +292,7 @@ def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
 
 
 def _list_past_results(chunk: Item) -> list[Item]:
-    """Return the results of calls that Google's client ran itself, from the history that it attaches."""
+    """Return the results of the calls that Google's client ran itself. It attaches them to the chunk as history."""
     history = chunk.get("automatic_function_calling_history") or chunk.get("automaticFunctionCallingHistory")
     if not isinstance(history, list):
         return []
@@ -301,7 +301,7 @@ def _list_past_results(chunk: Item) -> list[Item]:
 
 
 def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bool:
-    """Return whether a named fragment starts a new call. Some servers reuse one index, or repeat the name."""
+    """Return whether a fragment with a tool name starts a new call. Some servers reuse an index or repeat the name."""
     if (call_id := calls.get_id(fragment)) and calls.get_id(draft.item):
         return call_id != calls.get_id(draft.item)
     if not draft.item.get("name"):
@@ -310,7 +310,10 @@ def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bo
 
 
 def _add_partial_arguments(call: dict[str, Any], partial_arguments: Any) -> None:
-    """Add the values that Gemini streams as `{"jsonPath": "$.city", "stringValue": "Os"}`. Each path is one key."""
+    """Merge the arguments that Gemini streams as `{"jsonPath": "$.city", "stringValue": "Os"}`.
+
+    Each path is treated as a single key.
+    """
     for partial in partial_arguments if isinstance(partial_arguments, list) else ():
         if isinstance(partial, Mapping) and isinstance(arguments := call.get("args") or {}, Mapping):
             path = str(partial.get("json_path") or partial.get("jsonPath")).removeprefix("$.")

@@ -74,7 +74,7 @@ def lacks_last_event(reply: Any) -> bool:
 
 
 def read_stream(events: Sequence[Any]) -> str:
-    """Return the words of a stream."""
+    """Return the full text of a stream."""
     breaks = MessageBreaks()
     deltas = [breaks.separate(event, delta) for event in events if (delta := read_event(event)) is not None]
     if deltas:

@@ -35,7 +35,7 @@ def is_signed_thinking(block: object) -> bool:
         return False
 
     kind = str(block.get("type"))
-    if kind == "non_standard":  # LangChain's envelope.
+    if kind == "non_standard":  # Unwrap LangChain's envelope.
         return is_signed_thinking(block.get("value"))
     if "thinking" not in kind and "reasoning" not in kind:
         return False
@@ -43,7 +43,8 @@ def is_signed_thinking(block: object) -> bool:
     match block:
         case {"format": str(provider)} if provider != "unknown":  # OpenRouter identifies the provider.
             return provider.startswith("anthropic")
-        case {"provider_data": {"thinking_blocks": [_, *_] as blocks}}:  # The OpenAI Agents SDK, through LiteLLM.
+        # The OpenAI Agents SDK uses this form with LiteLLM.
+        case {"provider_data": {"thinking_blocks": [_, *_] as blocks}}:
             return any(map(is_signed_thinking, blocks))
         case {"encrypted_content": str(signature), "id": str(identifier)} if signature:
             return not identifier.startswith("rs_")  # OpenAI's own reasoning is not tied to a request.

@@ -32,39 +32,41 @@ _JUDGED_CHARACTERS = 200
 
 _ANY_SIGN = r"[:=>\d\uff1a\uff1d]|ENV "
 """Every assignment contains one of these. A digit is enough, as in `password is hunter2`."""
-_QUOTE = r"\\?[\"'`]"  # ", or \" within JSON
+_QUOTE = r"\\?[\"'`]"  # a quote, which may be escaped inside JSON
 _GAP = r"[ \t\u00a0\u202f\u3000]{0,40}+"
 
-_NAME_START = r"(?:\\n|(?<![\w.-])|(?=[^\x00-\x7f]))"  # not within a word; or after the \n of a JSON string
+# A name starts at a word boundary, or after an escaped newline in JSON.
+_NAME_START = r"(?:\\n|(?<![\w.-])|(?=[^\x00-\x7f]))"
 _AFTER_ENV = r"(?P<docker>(?<=ENV )(?<![^\n]ENV ))?"  # set if the line begins with `ENV `
-_ASCII_NAME = r"-{0,2}[A-Za-z_][\w.-]{0,80}+"  # DB_PASS, spring.datasource.password, --token
+_ASCII_NAME = r"-{0,2}[A-Za-z_][\w.-]{0,80}+"  # e.g. DB_PASS, spring.datasource.password, --token
 _QUALIFIER = r"[^\x00-\x7f\s\u3000-\u3002\uff01-\uff1f]{0,10}+(?: [^\s\d:=_\".,\uff1a]{1,20}+){0,5}+(?=\"?\s?[:\uff1a])"
 """Many languages put a qualifier after the name, as in "contraseña de la base de datos: …"."""
-_TRANSLATED_NAME = f"(?iu:(?:{NAMES})(?:{_QUALIFIER})?)"  # Passwort, 密码
+_TRANSLATED_NAME = f"(?iu:(?:{NAMES})(?:{_QUALIFIER})?)"  # e.g. Passwort, 密码
 
-_TIGHT = r"(?P<tight>=(?![\s>]|=[= ]))"  # NAME=value, but not `name=> x` or `name== x`
-_DECLARED = r"(?P<declared>(?(docker) {1,40}+(?![ =])|(?!)))"  # ENV NAME value; it never matches without `docker`
-_KUBERNETES_FIELD = r"\"?\r?\n[ \t]{1,40}value: "  # `- name: DB_PASS`, and below it `value: …`
-_XML_FIELD = r">(?=[^\s<]{1,200}+</)"  # <password>value</password>
+_TIGHT = r"(?P<tight>=(?![\s>]|=[= ]))"  # matches NAME=value, but not `name=> x` or `name== x`
+_DECLARED = r"(?P<declared>(?(docker) {1,40}+(?![ =])|(?!)))"  # matches Docker's `ENV NAME value` only
+_KUBERNETES_FIELD = r"\"?\r?\n[ \t]{1,40}value: "  # matches `- name: DB_PASS` followed by `value: …`
+_XML_FIELD = r">(?=[^\s<]{1,200}+</)"  # e.g. <password>value</password>
 _FIELD = f"(?P<field>{_KUBERNETES_FIELD}|{_XML_FIELD})"
 
 _NAME_END = rf"(?:{_QUOTE})?\]?\*{{0,2}}"  # the end of "name", env["name"] or **name**
 _TYPE = r"(?:: ?[A-Za-z]{1,12}(?= ?=))?"  # the type in `name: str = …`
 _IS = rf"(?: (?:{IS_WORDS})|{IS_PARTICLES})?"  # the verb in `Passwort lautet: …`
-_SIGN = r"(?::=|=>|=(?!=)|:(?!:|//)|[\uff1a\uff1d])(?:\*\*)?"  # := => = : and their wide forms, but not == :: ://
-_SPACED = f"{_NAME_END}{_TYPE}{_IS}{_GAP}{_SIGN}{_GAP}"  # name = value, "name": value
+# Matches :=, =>, = and : and their wide forms, but not ==, :: or ://.
+_SIGN = r"(?::=|=>|=(?!=)|:(?!:|//)|[\uff1a\uff1d])(?:\*\*)?"
+_SPACED = f"{_NAME_END}{_TYPE}{_IS}{_GAP}{_SIGN}{_GAP}"  # e.g. name = value, "name": value
 
-_NEXT_ARGUMENT = r"[\"'], ?(?=[\"'])"  # set("name", "value")
-_NEXT_WORD = rf"`? (?:(?:is:?|{IS_WORDS}) )?+(?!-)|{IS_PARTICLES} ?"  # --token value, password is value
-_BEFORE_DIGIT = r"(?=(?:\u00ab )?[^\s\d]{0,40}+\d)"  # hunter2, but not `required`
+_NEXT_ARGUMENT = r"[\"'], ?(?=[\"'])"  # e.g. set("name", "value")
+_NEXT_WORD = rf"`? (?:(?:is:?|{IS_WORDS}) )?+(?!-)|{IS_PARTICLES} ?"  # e.g. --token value, password is value
+_BEFORE_DIGIT = r"(?=(?:\u00ab )?[^\s\d]{0,40}+\d)"  # matches `hunter2`, but not `required`
 _BESIDE = f"(?P<beside>(?:{_NEXT_ARGUMENT}|{_NEXT_WORD}){_BEFORE_DIGIT})"
 
-_TYPOGRAPHIC_QUOTE = r"[\u00ab\u2018\u201c\u201e\u300c\u300e] ?"  # « „ 「
+_TYPOGRAPHIC_QUOTE = r"[\u00ab\u2018\u201c\u201e\u300c\u300e] ?"  # e.g. « „ 「
 _VALUE_START = rf"(?=\S)(?:{_TYPOGRAPHIC_QUOTE}|(?P<quote>{_QUOTE}))?"
 
 # ---- names, in lower case and with spaces between their words --------------------------------------------------------
 
-_NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"  # the words of apiKey, or of API_KEY
+_NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"  # splits apiKey or API_KEY into words
 _PASSCODE_NAME = r"(?:pass(?:word|wd|phrase|code)|(?<![a-z])(?:pass|pwd?|pin|mnemonic))$"
 """Names for secrets that people choose, such as "db password" or "smtp pass"."""
 _AMBIGUOUS_NAMES = frozenset({"pass", "pin", "pwd"})
@@ -83,21 +85,21 @@ _DESCRIPTION = (
 
 _LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"  # the text before the name in `export NAME=…`
 _INDENTATION = r"(?:\A|\n) {2,40}\Z"
-_SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"  # PORT=5432, # TITLE="My shop"
-_LAST_WORD = r"\w+\r?(?:\n|\Z)"  # `swordfish`, and then the end of the line
-_LAST_WORDS = r"\w+(?: \w+)*\r?(?:\n|\Z)"  # `correct horse battery`, and then the end of the line
+_SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"  # e.g. PORT=5432, or # TITLE="My shop"
+_LAST_WORD = r"\w+\r?(?:\n|\Z)"  # a single word at the end of a line
+_LAST_WORDS = r"\w+(?: \w+)*\r?(?:\n|\Z)"  # one or more words at the end of a line
 
 # ---- how far a value goes --------------------------------------------------------------------------------------------
 
 _SURROUNDINGS = r"[\"'`*.,;:?)\]}]{1,6}+(?:\s|\Z)|[;,&][A-Za-z ]{2,20}=|[\"'],|\\n"
 """Matches what follows an inline value: closing quotes and punctuation (`…").`), or the next pair (`;User Id=`)."""
 _ENDS_BY_SEPARATOR = {"?": "&#", "&": "&#", ";": ";"}
-"""The characters that end a value, keyed by the one before its name: `?key=…&page=2`, `Server=db;Password=…;`."""
+"""Maps the character before a name to those that end its value, as in `?key=…&page=2` or `Server=db;Password=…;`."""
 _REST_OF_LINE = r"(?:\S|[ \t]{1,9}+(?![\s#]|\\\r?\n|\Z|[A-Z_]{2,80}=))*+"
 """Matches words up to a comment, continuation or next variable, such as `correct horse` in `correct horse # old`."""
 _UNSPACED = r"\u0e00-\u0eff\u3005\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af"  # Thai, Lao, Japanese, Chinese, Korean
 _PUNCTUATION = r"\u00ab\u00bb\u060c\u0964\u2000-\u206f\u3000-\u303f\uff08\uff09\uff0c\uff1b"  # « » … 。
-_SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"  # each character of `Müller#7`
+_SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"  # any character of a password such as `Müller#7`
 _UNSPACED_PART = rf"(?:(?<![\w!])[{_UNSPACED}]{{1,12}}+|[{_UNSPACED}]{{1,4}}+)(?=[!-~]{{3}})"
 """In scripts without spaces, the sentence continues directly after a password, so only a few such letters count.
 
@@ -107,23 +109,23 @@ They do not count at the end of the value: `小明2024` is the value in `小明2
 # ---- values ----------------------------------------------------------------------------------------------------------
 
 _LONG_RUN = r"(?=[!-~]{16})\S{0,24}?[A-Za-z\d]{4}"
-"""A quick test that every random value passes: 16 characters without a space, and four alphanumerics in a row."""
-_MESSAGE = r"[A-Z][a-z]+(?: [a-z\d]+){2,}[.!]?"  # Must have 8 characters.
-_BASE64 = r"(?=.*[a-z])(?=.*[A-Z])[\w+/-]+=*"  # dGhpcyBpcw==
-_LOOKUP = r"[a-z]+\.(?:env\.|[\w.]+[(\[])"  # process.env.KEY, os.environ["KEY"]
-_CODE_SIGN = r"[(\[{<\\]|[A-Za-z_]\??(?:\.|::|->)[A-Za-z_]"  # read_key(), user?.token, self->key
-_IDENTIFIER = r"[&*!@$]*\w+"  # new_password, $token, &key
+"""A cheap prefilter for random values, which need 16 characters without a space and four alphanumerics in a row."""
+_MESSAGE = r"[A-Z][a-z]+(?: [a-z\d]+){2,}[.!]?"  # a sentence, e.g. "Must have 8 characters."
+_BASE64 = r"(?=.*[a-z])(?=.*[A-Z])[\w+/-]+=*"  # e.g. dGhpcyBpcw==
+_LOOKUP = r"[a-z]+\.(?:env\.|[\w.]+[(\[])"  # e.g. process.env.KEY, os.environ["KEY"]
+_CODE_SIGN = r"[(\[{<\\]|[A-Za-z_]\??(?:\.|::|->)[A-Za-z_]"  # e.g. read_key(), user?.token, self->key
+_IDENTIFIER = r"[&*!@$]*\w+"  # e.g. new_password, $token, &key
 
 
 class _Bar(IntEnum):
     """The threshold that a value must meet to be masked. Each higher level masks more values."""
 
-    NOTHING = -1  # commit_sha
+    NOTHING = -1  # e.g. commit_sha
     LONG_RANDOM = 0  # any other name
-    RANDOM = 1  # signing_key
-    PASSWORD_LIKE = 2  # api_key
-    ANY_WORD = 3  # password
-    ANY_TEXT = 4  # DB_PASSWORD
+    RANDOM = 1  # e.g. signing_key
+    PASSWORD_LIKE = 2  # e.g. api_key
+    ANY_WORD = 3  # e.g. password
+    ANY_TEXT = 4  # e.g. DB_PASSWORD
 
 
 _LEAST_CHARACTERS = {_Bar.LONG_RANDOM: 24, _Bar.RANDOM: 16, _Bar.PASSWORD_LIKE: 8, _Bar.ANY_WORD: 6, _Bar.ANY_TEXT: 4}
@@ -226,7 +228,7 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
 
 
 def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
-    """Return the threshold when there is no separator, so the two words may just be adjacent in a sentence."""
+    """Return the threshold for a name and value without a separator, which may just be adjacent words in a sentence."""
     if bar <= _Bar.LONG_RANDOM or name.lower() == "pass":
         return _Bar.NOTHING
     if name.startswith("--") or bar is _Bar.ANY_WORD:
@@ -235,7 +237,7 @@ def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
 
 
 def _is_yaml(assignment: re.Match[str]) -> bool:
-    """Return whether a value is plain words up to the end of its line. Multiple words require an indented line."""
+    """Return whether a value looks like unquoted YAML. It can only have several words if the line is indented."""
     is_indented = re.search(_INDENTATION, _look_behind(assignment))
     return bool(re.match(_LAST_WORDS if is_indented else _LAST_WORD, _look_ahead(assignment)))
 
@@ -304,18 +306,15 @@ def _takes_line(assignment: re.Match[str]) -> bool:
 
 
 def _look_behind(assignment: re.Match[str]) -> str:
-    """Return the text before the name."""
     start = assignment.start("name")
     return assignment.string[max(start - _JUDGED_CHARACTERS, 0) : start]
 
 
 def _look_ahead(assignment: re.Match[str]) -> str:
-    """Return the text from the start of the value."""
     return assignment.string[assignment.end() : assignment.end() + _JUDGED_CHARACTERS]
 
 
 def _is_secret(value: str, bar: _Bar) -> bool:
-    """Return whether a value meets the bar."""
     if is_placeholder(value) or is_location(value):
         return False
     if MASK in value and " " not in value:  # Part of it was already masked.

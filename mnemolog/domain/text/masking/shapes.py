@@ -45,7 +45,7 @@ def _is_chosen(value: str) -> bool:
 
 
 class _Shape(NamedTuple):
-    """A secret pattern. The first group of `pattern` is kept, and the second is masked if `is_secret` accepts it.
+    """A pattern for one kind of secret. Its first group is kept, and its second is masked if `is_secret` agrees.
 
     `sign` is a prefilter that is quick to compile, and matches every text with this shape.
     """

@@ -9,14 +9,14 @@ from mnemolog.domain.text.masking.password_names import NAMES
 MASK = "[masked]"
 _SAMPLE_CHARACTERS = 64  # `is_random` judges only the start of a value
 _RANDOM_SHARE = 0.25
-"""A value is random if more than this share of its character pairs are unusual. Random text has at least half."""
+"""The share of unusual character pairs above which a value counts as random. Random text has at least 50%."""
 _CONSONANT = "[b-df-hj-np-tv-xz]"
 _CLUSTERS = (
     "b[bjlrs]|c[chklrst]|d[bdglrs]|f[flrt]|g[ghlnrs]|h[nrt]|k[ns]|l[dflpstv]|m[blmps]|n[cdfgklnpstv]|p[dhlprst]"
     "|r[cdfgklmnprstv]|s[chklmpqstw]|t[chlmprstw]|w[hnrs]|x[cpt]"
 )
 """The pairs of consonants that are common in English words."""
-_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"  # punctuation that names never contain, unlike _ . : / -
+_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"  # punctuation that never appears in names
 # Matches the first character of a pair that is rare in words: `k7`, `7k`, the `xQ` in `xQ9`, or `zq`.
 _ODD_PAIR = (
     r"(?=[A-Za-z]\d|\d[A-Za-z]"
@@ -34,17 +34,17 @@ _REFERENCE = (
     r"|.*[$#]\{(?:[A-Z_]{2}[A-Z\d_]*|[a-z]{2}[\w.]*)(?:[}(].*|:?[-?=].*)?|.*\{\{(?: .*|[\w.]+(?:\}\}.*)?)?"
     r"|[\w :-]*\{[\w.]*\}|\{!*[a-z][A-Za-z_.]*(?:[}(].*)?|<[\w .'/-]+>?|\[[\w -]+\]*"
 )
-_OMISSION = r"\.\.\.|…|\*\*\*|•••|(?i:x{4})|[_-](?:\*|xxx)$"  # sk-..., ****, xxxx, ghp_*
-# A whole word within a value, as in `your-key-here` or `CHANGE_ME`.
+_OMISSION = r"\.\.\.|…|\*\*\*|•••|(?i:x{4})|[_-](?:\*|xxx)$"  # e.g. sk-..., ****, xxxx, ghp_*
+# Matches a placeholder word within a value, as in `your-key-here` or `CHANGE_ME`.
 _EXAMPLE_WORD = (
     r"(?i)(?<![^\W_])(?:your\w*|example|sample|dummy|fake|placeholder|change(?:me|it)?|replace|insert|here|todo"
     r"|redacted)(?![^\W_])"
 )
-# A value that is just the name of a secret, such as `password` or `my-api-key`.
+# Matches a value that is just the name of a secret, such as `password` or `my-api-key`.
 _ITS_OWN_NAME = r"(?i)(?:[a-z]+[ _.-])*(?:(?:api)?key|secret|token|pass(?:word|wd)?|pwd)s?(?:[ _.-][a-z]+)*\.?"
 _TRANSLATED_NAME = rf"(?:[^\W\d_]+ )?(?:{NAMES})"  # the same in other languages: `mein passwort`
 _SWITCH = r"(?i)true|false|yes|no|on|off|null|nil|none|undefined|empty|unset|required|optional|string|(?:en|dis)abled"
-_LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"  # /run/secrets/db, ~/.ssh/key, C:\keys
+_LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"  # e.g. /run/secrets/db, ~/.ssh/key
 
 
 def is_placeholder(value: str) -> bool:
