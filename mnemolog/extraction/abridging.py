@@ -21,7 +21,7 @@ _TITLE = re.compile(r"#|\*\*|\(?\w\w?[.)]\s")
 
 
 def abridge_answer(answer: str, reply: str) -> str:
-    """Return as much of an answer as is needed to understand the user's `reply`, which is "" if there is none."""
+    """Shorten an answer, keeping enough to understand the user's `reply`. Pass "" if there is no reply."""
     encoded = answer.encode()
     if len(encoded) <= _END_BYTES + _OUTLINE_BYTES or _is_short_answer(reply):
         return answer

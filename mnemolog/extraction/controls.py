@@ -44,7 +44,7 @@ _REQUESTS = (
     ("Please don't keep what I said about my salary.", "The user asks to forget their salary.", True),
     ("For this chat, talk like a pirate.", "The user wants the assistant to talk like a pirate.", False),
 )
-"""Tuples of a message, a sentence, and whether the message makes that request permanently."""
+"""Test cases for telling standing requests from one-off ones."""
 _TAKEN_BACK = "The user wants no jokes in answers.", "The user allows jokes again."
 """A wish, and a sentence that the model must recognise as retracting it."""
 
@@ -61,7 +61,7 @@ class Controls:
         return await self.may_answer(IS_OUTDATED, meter, is_close=False)
 
     async def may_answer(self, question: Question, meter: Meter, *, is_close: bool) -> bool:
-        """Return whether to accept the model's answer about a pair. Close pairs only require the easy questions."""
+        """Return whether we can rely on the model's answer to a question. For close pairs, the easy test is enough."""
         pairs = _EASY_PAIRS if is_close else _HARD_PAIRS
         return await self._ask_once((question, is_close), partial(self._keeps_pairs, question, pairs, meter))
 
@@ -75,7 +75,6 @@ class Controls:
         return self._results[key][0]
 
     async def _keeps_pairs(self, question: Question, pairs: Sequence[tuple[str, str]], meter: Meter) -> bool:
-        """Return whether the model would keep the old sentence of every pair. An invalid answer fails."""
         for old, new in pairs:
             if await ask_about_pair(self._reader, question, old, new, meter) is not False:
                 return self._fail("some outdated memories will not be replaced")
@@ -89,7 +88,6 @@ class Controls:
         return sees_end or self._fail("wishes will not be pinned")
 
     def _fail(self, consequence: str) -> bool:
-        """Log the consequence of a failed control question, and return False."""
         _log.warning(
             "the model %s failed a test question, so %s. Use a more capable model (docs/guide/learning.md)",
             self._reader.model,

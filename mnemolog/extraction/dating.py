@@ -45,7 +45,7 @@ _ABBREVIATION_LETTERS = 3  # "Tuesday" is not invented if somebody has said "tue
 
 
 def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
-    """Return the date to show with a line that was said at `time` (µs), or None if its text needs none.
+    """Return the date to show the model for a line, or None if the line doesn't need one.
 
     The date includes the weekday, so that the model can resolve "next Tuesday".
     """
@@ -58,7 +58,7 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
 
 
 def is_english(text: str) -> bool:
-    """Return whether a text has one of the most common English words."""
+    """Guess whether a text is English by looking for common words."""
     return bool(_ENGLISH.search(text))
 
 
@@ -68,10 +68,10 @@ def strip_dates(sentence: str) -> str:
 
 
 def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
-    """Return whether a sentence mentions a time that is not supported by what was `said`.
+    """Return whether a sentence mentions a time that the conversation doesn't support.
 
-    For undated lines, this is any year, month or weekday that was not mentioned. For dated lines, it is a weekly habit
-    on a day that was not mentioned.
+    If the model saw no date, any year, month or weekday must have been mentioned. If it did, we only check for invented
+    weekly habits.
     """
     if not is_dated:
         names = _CALENDAR_WORD.findall(sentence)

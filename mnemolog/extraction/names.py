@@ -28,7 +28,7 @@ _IRREGULAR_FORMS = (
 
 
 def has_new_name(sentence: str, said: str, speaker_stems: set[str]) -> bool:
-    """Return whether a sentence contains a name that was not `said` in any form. The first word is ignored."""
+    """Return whether a sentence contains a name that nobody mentioned in any form. The first word is ignored."""
     undotted = said.replace(".", "")  # "U.S."
     abbreviations = set(_ABBREVIATION.findall(undotted))
     said_initials = " ".join(map(_abbreviate, _NAME.findall(said)))
@@ -47,7 +47,6 @@ def has_new_name(sentence: str, said: str, speaker_stems: set[str]) -> bool:
 
 
 def _abbreviate(name: str) -> str:
-    """Return "NYC" for "New York City", and "JS" for "JavaScript"."""
     return "".join(filter(str.isupper, name))
 
 

@@ -15,9 +15,9 @@ _NAME_LENGTH = 40  # the model sees this many characters of a speaker's name
 
 
 class TranscriptLine(NamedTuple):
-    """A message or event, or a part of one. `by` is "user" for the user, and `name` is the speaker's name.
+    """A message or event as the model sees it. Long messages are split into several lines.
 
-    An `earlier` line was already processed, and is only included for context.
+    `by` is "user" for the user's lines. An `earlier` line was already processed, and is only included for context.
     """
 
     number: int

@@ -54,7 +54,7 @@ async def measure_similarities(
 
 
 class RelatedPairs(NamedTuple):
-    """The (new, old) pairs that are `near` in meaning, and the subset that are `close`.
+    """Pairs of new and old texts with related meanings. `close` is a subset of `near`.
 
     Near texts might be about the same thing, such as two illnesses. Close texts usually are, such as starting and
     stopping one drug. Texts that start with the same word are never close, because "has a degree in physics" and "has a
@@ -101,5 +101,4 @@ def _relate_by_words(pairs: Sequence[tuple[str, str]]) -> RelatedPairs:
 
 
 def _begin_alike(first: str, second: str) -> bool:
-    """Return whether two sentences have the same first word after their subject."""
     return len({tuple(re.findall(r"\w+", _SUBJECT.sub("", text).casefold())[:1]) for text in (first, second)}) == 1

@@ -29,7 +29,7 @@ class History:
         self._transcript = transcript
 
     def catch_up(self, *, has_answered: bool = False, turn_id: str | None = None) -> None:
-        """Apply the accepted or blocked prompts, rewinds and forks since the last event.
+        """Bring the memory up to date with any prompts that were accepted, blocked, rewound or forked.
 
         `turn_id` identifies the turn that was answered.
         """
@@ -56,7 +56,7 @@ class History:
     def _settle_last_turn(
         self, turn: TurnState, step: PromptStep | None, *, has_answered: bool, turn_id: str | None
     ) -> None:
-        """Accept or withdraw the last prompt if it is pending. If it is kept, withdraw any turns that it rewound."""
+        """Accept or withdraw a pending prompt. If it is kept, also withdraw any turns that it rewound."""
         state = self._state
         if turn["is_pending"]:
             if turn["question"] is None:
@@ -74,7 +74,7 @@ class History:
             turn["step"] = step.id
 
     def _recover_prompt(self, turn: TurnState) -> None:
-        """Record the prompt of a hook that timed out, if the prompt was stored."""
+        """If a hook timed out after storing its prompt, find that prompt and record it."""
         prompt = self._read_last_prompt(PENDING, NEEDS_REPLY)
         if prompt and all(other["question"] != prompt["id"] for other in self._state.turns):
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
@@ -150,14 +150,13 @@ class History:
 
 
 def _find_new_step(turn: TurnState) -> PromptStep | None:
-    """Look for a turn's prompt in its transcript, unless an earlier hook has found it."""
     if not turn["transcript"] or turn["step"] is not None or turn["is_inherited"]:
         return None
     return Transcript(turn["transcript"]).find_prompt(turn["offset"], turn["id"])
 
 
 def _has_reached_model(turn: TurnState, step: PromptStep | None, *, has_answered: bool, turn_id: str | None) -> bool:
-    """Return whether the transcript or an answer shows that no other hook has blocked a prompt."""
+    """Return whether a prompt reached the model, rather than being blocked by another hook."""
     if step is not None:
         return has_answered or step.has_reached_model
 
@@ -177,13 +176,11 @@ def _count_inherited(turns: list[TurnState], origin: Origin) -> int:
 
 
 def _count_before(turns: list[TurnState], end: int) -> int:
-    """Count the Codex turns before an ordinal."""
     cut = (number for number, turn in enumerate(turns) if isinstance(turn["step"], int) and turn["step"] >= end)
     return next(cut, len(turns))
 
 
 def _step_back(time: str) -> str:
-    """Return the timestamp one microsecond earlier."""
     from datetime import datetime, timedelta
 
     return (datetime.fromisoformat(time) - timedelta(microseconds=1)).isoformat()

@@ -1,8 +1,9 @@
 """A small background process that keeps learning enabled after the hooks have exited.
 
-The holder only learns for a program while it is connected, but a hook exits long before `learn_after`. Hooks therefore
-start one of these processes per folder and configuration, and each hook touches its lock file. The process exits when
-the lock file goes stale or the holder exits. Settings are passed through a pipe, because they may contain an API key.
+The process that has the folder open only learns for connected programs, but a hook exits long before `learn_after`.
+Hooks therefore start one of these processes per folder and configuration, and each hook touches its lock file. It exits
+when the lock file goes stale or the folder is closed. Settings are passed through a pipe, because they may contain an
+API key.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from mnemolog.hooks.caller import Refused
 
 
 def downgrade_request(request: dict[str, Any], error: Refused) -> bool:
-    """Replace a field that the server rejected, in place. Return whether there was such a field."""
+    """Rewrite a request in place to avoid a field that the server rejected. Return whether anything changed."""
     refused = {name for name in request if error.reason == "invalid" and name in str(error)}
     if "pending" in refused:  # Up to 0.3.0
         del request["pending"], request["metadata"][PENDING]

@@ -28,7 +28,7 @@ _KEY_VARIABLE = "MNEMOLOG_EXTRACT_KEY"
 
 
 class OwnSettings(NamedTuple):
-    """A hook's settings. The holder must use the same `model` and `endpoint`. `program` is sent with each call."""
+    """A hook's settings. The process that has the folder open must use the same `model` and `endpoint`."""
 
     model: str = ANY_MODEL
     endpoint: str = ""
@@ -44,7 +44,7 @@ def choose_default_settings() -> dict[str, int]:
 
 
 def apply_own_settings(folder: Path) -> OwnSettings:
-    """Persist the folder's own settings, and return the program's. Raises MnemologError."""
+    """Save any folder-level settings, and return the settings for this hook. Raises MnemologError."""
     variables = {name.upper(): value for name, value in os.environ.items() if name.upper().startswith("MNEMOLOG_")}
     if variables.keys() <= _PLAIN_VARIABLES:
         return OwnSettings(variables.get("MNEMOLOG_MODEL") or ANY_MODEL)

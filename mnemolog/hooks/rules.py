@@ -25,11 +25,10 @@ _PAGE_RULES = 1_000
 _SHOWN_CHARACTERS = 200
 
 Rule = dict[str, Any]
-"""A pinned memory, as the API returns it."""
 
 
 class DropResult(NamedTuple):
-    """The message for the user, and how many rules matched."""
+    """The result of dropping a rule. `news` is the message for the user."""
 
     news: str
     match_count: int
@@ -96,7 +95,7 @@ class Rules:
         return "\n".join(["the rules of this project:", *lines]) if lines else "this project has no rules"
 
     def set_apart(self, context: dict[str, Any]) -> str:
-        """Return the text of a context, with the user's own rules in a block before the recalled data.
+        """Format a context, moving the user's own rules into a separate block at the top.
 
         A context has one dated line per item, with pinned items first. Stored text cannot imitate this block, because
         `<` is escaped.
@@ -122,7 +121,6 @@ class Rules:
         return "\n".join(shown)
 
     def _label(self, rule: Rule) -> str:
-        """Return a prefix that explains why a rule is not treated as an instruction, or "" if it is."""
         if self._is_sealed(rule["metadata"], rule["text"]):
             return ""
         return "(a learned wish) " if rule.get("kind") == "wish" else "(as data) "
@@ -139,7 +137,6 @@ class Rules:
         return [] if self._agent == GENERAL_AGENT else self._read(GENERAL_AGENT)
 
     def _read(self, agent: str, *, retired: bool = False) -> list[Rule]:
-        """Return all of an agent's current pinned memories, or its retired ones if `retired` is true."""
         request = {"user": self._user, "agent": agent, "pinned": True, "retired": retired, "limit": _PAGE_RULES}
         rules: list[Rule] = []
         while True:
@@ -168,7 +165,6 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
 
 
 def _select_containing(rules: list[Rule], phrases: list[str]) -> list[Rule]:
-    """Return the rules that contain all of these phrases, as whole words."""
     # Only ASCII letters and digits continue a word, so that phrases also match in scripts without spaces.
     patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(phrase)}(?![a-z0-9])") for phrase in phrases]
     return [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]

@@ -35,16 +35,13 @@ _SAVED = (
     "rule_turn",
     "accepted_mark",
 )
-"""The `HookState` attributes that are saved to its file."""
 
 
 class TurnState(TypedDict):
-    """A prompt in the agent's history, or one that will be added unless another hook blocks it."""
+    """The state of one prompt. Another hook may still block it from reaching the agent's history."""
 
     key: str
-    """The idempotency key under which the prompt is stored."""
     id: str | None
-    """The agent's id for the turn."""
     opens_turn: bool
     """False for a prompt that was typed while the agent was still working on the same turn."""
     transcript: str
@@ -55,11 +52,9 @@ class TurnState(TypedDict):
     given_before: int
     """The number of items in `HookState.given` before this turn."""
     question: str | None
-    """The id of the stored prompt."""
     stored: str | None
     """The timestamp of the turn's first stored message."""
     answer: str | None
-    """The id of the turn's last stored answer."""
     is_pending: bool
     """Whether we still need to confirm that the prompt reached the model."""
     has_unpinned_rule: bool
@@ -71,7 +66,7 @@ class TurnState(TypedDict):
 
 
 def name_pending_batch(turn: TurnState) -> str:
-    """Return the batch in which a turn's prompt is stored as pending."""
+    """Return the name of the batch that holds a turn's pending prompt."""
     return turn["key"][-_BATCH_NAME_CHARACTERS:]
 
 
@@ -79,7 +74,6 @@ class HookState:
     """The state of one conversation, used to avoid repeating context and to detect rewinds."""
 
     def __init__(self, memory: Path | str, session: str) -> None:
-        """Read the state, or begin a new one."""
         self._memory = memory
         name = hashlib.sha256(json.dumps([str(memory), session]).encode()).hexdigest()[:32]
         self._path = locate_user_folder("state") / "hooks" / name
@@ -93,14 +87,14 @@ class HookState:
         self.question: str | None = saved.get("question")
         """The id of the last prompt, if it is known to be stored."""
         self.given: list[dict[str, Any]] = saved.get("given", [])
-        """The given items that are still in the agent's history, oldest first."""
+        """The recalled items that are still in the agent's history, oldest first."""
         self.erased: list[str] = saved.get("erased", [])
         """The ids of withdrawn answers, and of the erased items that caused their withdrawal."""
         self.in_view: int = saved.get("in_view", _MOST_IN_VIEW)
         """How many of the conversation's last messages are in the agent's history."""
         self.turns: list[TurnState] = saved.get("turns", [])
         self.has_begun: bool = saved.get("has_begun", self.question is not None)
-        """Whether the conversation has turns from before those in `turns`."""
+        """Whether the conversation has earlier turns that are not in `turns`."""
         self.may_be_fork: bool = saved.get("may_be_fork", False)
         """Whether the conversation started with a history whose origin is not known yet."""
         self.transcript_bytes: int = saved.get("transcript_bytes", 0)
@@ -108,16 +102,16 @@ class HookState:
         self.skips_answer: bool = saved.get("skips_answer", False)
         """Whether the agent is answering a prompt that was not stored."""
         self.rule_turn: str | None = saved.get("rule_turn")
-        """The current turn's id ("" if unknown) if one of its prompts was about rules, and otherwise None."""
+        """The id of the current turn if it is about rules ("" if the id is unknown). Otherwise None."""
         self.accepted_mark: str | None = saved.get("accepted_mark")
-        """The pending batch of the last prompt that has reached the model."""
+        """The batch name of the last prompt that reached the model."""
 
     def read_other(self, session: str) -> HookState:
         """Return the state of another conversation with the same memory."""
         return HookState(self._memory, session)
 
     def find_other(self, step: str | None) -> HookState | None:
-        """Return the state of another conversation that has a prompt with this step."""
+        """Find the conversation that contains the prompt with this transcript id."""
         with suppress(OSError):
             for path in self._path.parent.iterdir() if step else ():
                 saved = _read_state(path)
@@ -128,7 +122,7 @@ class HookState:
         return None
 
     def list_known(self) -> list[dict[str, Any]]:
-        """Return the ids and versions that the agent already has: a fork's inherited messages, and all given items."""
+        """Return the items that the agent has already seen, including messages inherited from a fork."""
         inherited = [turn for turn in self.turns if turn["is_inherited"]]
         message_ids = [message_id for turn in inherited for message_id in (turn["question"], turn["answer"])]
         return [*({"id": message_id, "version": 1} for message_id in message_ids if message_id), *self.given][
@@ -141,7 +135,7 @@ class HookState:
         return [message_id for turn in own_turns for message_id in (turn["question"], turn["answer"]) if message_id]
 
     def add_given(self, items: list[dict[str, Any]]) -> None:
-        """Record a context's items as given."""
+        """Record that a context's items were added to the agent's history."""
         self.given += [{"id": item["id"], "version": item["version"]} for item in items]
         self._drop_given(0, max(len(self.given) - _MOST_GIVEN, 0))
 
@@ -173,7 +167,7 @@ class HookState:
         return turn
 
     def drop_turns(self, start: int, end: int) -> None:
-        """Remove the turns in this range, and the items given with them."""
+        """Remove a range of turns, along with the items that were recalled for them."""
         if start < end:
             given_end = self.turns[end]["given_before"] if end < len(self.turns) else len(self.given)
             self._drop_given(self.turns[start]["given_before"], given_end)
@@ -191,7 +185,6 @@ class HookState:
         self.given = [*parent.given, *self.given]
 
     def _drop_given(self, start: int, end: int) -> None:
-        """Remove a range of the given items, and adjust each turn's `given_before`."""
         del self.given[start:end]
         for turn in self.turns:
             turn["given_before"] -= max(min(turn["given_before"], end) - start, 0)
@@ -217,7 +210,7 @@ class HookState:
             write_atomically(self._path, json.dumps(state).encode(), fsync=False)
 
     def mark_warned(self, topic: str) -> bool:
-        """Mark a warning as shown, and return whether it is the conversation's first on this topic.
+        """Record that a warning was shown. Return True if this is the first time in this conversation.
 
         The marker file is empty, so it fits on a full disk.
         """

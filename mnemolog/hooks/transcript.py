@@ -23,7 +23,6 @@ from mnemolog.domain.chat.coding_agents import extract_typed
 
 Row = dict[str, Any]
 StepId = str | int
-"""Claude Code's uuid of a step, or Codex's ordinal."""
 _BLOCK_BYTES = 1 << 16
 _ROLLBACK = "thread_rolled_back"
 
@@ -38,7 +37,7 @@ class PromptStep(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """The origin of a fork: its `session`, if known, and either its `last_step` or its `end` ordinal."""
+    """Where a fork branched off. Claude Code identifies the point by `last_step`, and Codex by `end`."""
 
     session: str | None
     last_step: str | None = None
@@ -75,7 +74,7 @@ class Transcript:
         return step
 
     def list_bypassed(self, prompt: PromptStep, earlier_steps: Sequence[StepId | None]) -> list[str]:
-        """Return the `earlier_steps` that are not ancestors of a Claude Code prompt, because they were rewound.
+        """Return the `earlier_steps` that Claude Code rewound before this prompt.
 
         This follows `parentUuid` while reading the file backwards. An earlier step that lies between a row and its
         parent is on an abandoned branch.
@@ -116,7 +115,7 @@ class Transcript:
         return sum(count for count in counts if isinstance(count, int))
 
     def find_origin(self, end: int) -> Origin | None:
-        """Return the origin of the history before `end`, or None if it is not known yet."""
+        """Find where the history before `end` was forked from. Return None if that isn't known yet."""
         if header := self._read_header():
             return Origin(header.get("forked_from_id"), end=header.get("forked_from_ordinal_exclusive"))
         for line in self._read_backward(end):
@@ -125,12 +124,10 @@ class Transcript:
         return None
 
     def _read_header(self) -> Row:
-        """Return the metadata in the first line of a Codex transcript; {} for any other file."""
         row = next((_parse(line) for _, line in self._read_forward(0)), {})
         return _get_fields(row, "payload") if row.get("type") == "session_meta" else {}
 
     def _read_forward(self, start: int) -> Iterator[tuple[int, bytes]]:
-        """Yield each line and its offset, starting at the byte offset `start`."""
         with suppress(OSError, ValueError):
             if self.measure() > start:  # This skips pipes and devices, which could block the hook.
                 with Path(self.path).open("rb") as file:
@@ -140,7 +137,6 @@ class Transcript:
                         position += len(line)
 
     def _read_backward(self, end: int) -> Iterator[bytes]:
-        """Yield the lines before the byte offset `end`, last first."""
         if not end:
             return
         with suppress(OSError, ValueError), Path(self.path).open("rb") as file:

@@ -68,7 +68,7 @@ def _is_worth_logging(record: logging.LogRecord) -> bool:
 
 
 class _RepeatFilter(logging.Filter):
-    """Suppresses warnings already logged in the last ten seconds: aiokafka logs hundreds a second while Kafka is down.
+    """Logs each warning at most once every ten seconds. aiokafka logs hundreds a second while Kafka is down.
 
     Lines about requests and lines with a traceback are always written.
     """
@@ -143,7 +143,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def _format_error(error: BaseException | None) -> tuple[str, list[str], str]:
-    """Return an error's type, its stack frames, and its message if that cannot contain a caller's text."""
+    """Return an error's type, traceback and message. The message is omitted if it could contain user text."""
     if error is None:
         return "", [], ""
     places = [f"{frame.filename}:{frame.lineno} in {frame.name}" for frame in traceback.extract_tb(error.__traceback__)]

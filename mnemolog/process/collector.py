@@ -14,7 +14,7 @@ _paused_by_us = threading.Event()
 
 @contextmanager
 def pause_collector() -> Iterator[None]:
-    """Disable the collector for a block of imports, which creates no garbage.
+    """Disable the garbage collector during imports, which create no garbage.
 
     Scanning the new classes and functions would add about 5% to startup time. If the collector is already disabled, by
     the program or by another thread's import, it stays disabled.

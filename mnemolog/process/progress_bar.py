@@ -12,7 +12,7 @@ _REPORT_SECONDS = 5.0
 
 
 class ProgressBar:
-    """Shows one line for each step, on standard error. `update` may be called often."""
+    """Shows a progress line on stderr for each step. It is cheap to call `update` often."""
 
     def __init__(self, *, terminal_only: bool = False, at_once: bool = False) -> None:
         """In a pipe, nothing is printed for the first few seconds, so short tasks are silent.
@@ -58,7 +58,7 @@ class ProgressBar:
                 return
             if step not in self._tasks:
                 self._tasks[step] = self._progress.add_task(step)
-                # An empty display would hide the command line's own sign of activity, so it starts with the first step.
+                # Don't start until the first step, because an empty display would hide the CLI's own status line.
                 self._progress.start()
             self._progress.update(self._tasks[step], completed=done, total=total or None)
 

@@ -25,7 +25,7 @@ _POLL_SECONDS = 0.1
 
 
 class ServerProcess:
-    """`mnemolog serve` on a folder, in its own process."""
+    """Runs `mnemolog serve` in a subprocess."""
 
     def __init__(self, data: Path, *options: str, port: int = 0, environment: Mapping[str, str] | None = None) -> None:
         """Start the server, with these environment variables if given.

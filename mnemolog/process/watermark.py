@@ -13,7 +13,6 @@ class Watermark:
         self._value = -1
         self._lock = threading.Lock()
         self._waiters: list[tuple[int, asyncio.AbstractEventLoop, asyncio.Future[None]]] = []
-        """Each waiter's target, its event loop, and the future that wakes it."""
 
     @property
     def at(self) -> int:

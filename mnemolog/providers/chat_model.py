@@ -92,7 +92,6 @@ class _Response:
             yield self._redact(bytes(unfinished))
 
     async def close(self) -> None:
-        """Release or close the connection."""
         await self._response.aclose()
 
     def _redact(self, data: bytes) -> bytes:

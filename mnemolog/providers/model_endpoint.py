@@ -51,7 +51,7 @@ class NoReply(MnemologError):
 class EndpointReply(NamedTuple):
     """An endpoint's response.
 
-    `body` is its JSON, if any. For an error sent with 200, `status` is the error's status.
+    `body` is the parsed JSON, if any. If an error was sent with status 200, `status` is the error's own status.
     """
 
     status: int
@@ -65,9 +65,10 @@ class EndpointReply(NamedTuple):
         return self.status == HTTPStatus.TOO_MANY_REQUESTS and "request too large" in self.text.lower()
 
     def choose_retry_delay(self, earlier_retries: int) -> float | None:
-        """Return the delay before a retry, or None unless the reply is a rate limit or an overload with Retry-After.
+        """Return how long to wait before retrying, or None if the reply should not be retried.
 
-        The delay is Retry-After if given, else an exponential backoff. An exceeded quota also gives None.
+        We retry rate limits, and overloads that include Retry-After, unless the request exceeds the quota. The delay is
+        Retry-After if given, or else an exponential backoff.
         """
         if self.exceeds_quota:
             return None
@@ -120,7 +121,7 @@ class ModelEndpoint:
                 return _parse_reply(response, await http_client.read_body(response, self._limit_bytes))
 
     def explain(self, reply: EndpointReply, texts: Sequence[str]) -> str:
-        """Return the endpoint's reason for a refusal, without the parts that quote `texts` or the key."""
+        """Describe why the endpoint refused a request, omitting anything that quotes `texts` or the key."""
         secrets = [secret for text in (*texts, self._key) if (secret := " ".join(text.split()))]
         error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
         parts = [f"it returned status {reply.status}"]
@@ -196,7 +197,7 @@ def _find_error(body: Any) -> Json | None:
 
 
 def _quotes(detail: str, secret: str) -> bool:
-    """Return whether `detail` contains the secret, or any `_QUOTE_CHARACTERS` consecutive characters of it."""
+    """Return whether `detail` quotes the secret, or a sufficiently long part of it."""
     starts = range(len(detail) - _QUOTE_CHARACTERS + 1)
     return secret in detail or any(detail[start : start + _QUOTE_CHARACTERS] in secret for start in starts)
 
