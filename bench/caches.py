@@ -39,7 +39,7 @@ def _price(
     *,
     has_pauses: bool = False,
 ) -> float:
-    """Return the mean cost if the cache stores prefixes ending at the messages from `list_written`."""
+    """Return the mean cost of a prompt, if the cache stores the prefixes chosen by `list_written`."""
     cached: set[int] = set()
     costs = []
     for number, prompt in enumerate(prompts):
@@ -56,7 +56,6 @@ def _price(
 
 
 def _list_prefixes(prompt: Prompt) -> list[tuple[int, float]]:
-    """Return the hash and token count of each message prefix of a prompt."""
     key, size = 0, 0.0
     prefixes = []
     for message in prompt:

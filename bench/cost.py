@@ -41,7 +41,7 @@ _TIMEOUT_SECONDS = 600
 
 
 class _Script(NamedTuple):
-    """A chat's `earlier` messages, its last `turns` as question and answer, and `questions` with their evidence."""
+    """A chat split into its earlier history, the turns to replay, and the questions to ask afterwards."""
 
     earlier: list[Turn]
     turns: list[tuple[str, str]]
@@ -53,7 +53,7 @@ class _Script(NamedTuple):
 
 
 class _Model(ThreadingHTTPServer):
-    """A fake model that records its last `prompt` and replies with `answer`, or refuses if there is none."""
+    """A fake model that records its last prompt and returns a preset answer. If there is none, it refuses."""
 
     prompt: Prompt = ()
     answer: str | None = None

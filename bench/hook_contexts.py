@@ -36,7 +36,7 @@ _USER, _AGENT = "local", "project:bench"
 _TOKEN_CHARACTERS = 4
 _SHORT_WORDS = 4
 _TIMEOUT_SECONDS = 600
-_FACTS = (  # Model-written: a statement, its key phrase, and a question and an instruction that need it.
+_FACTS = (  # Model-written test facts: (statement, key phrase, question, instruction).
     ("the load balancer drops idle connections after 75 seconds", "75 seconds",
      "when does the load balancer drop a connection?", "keep the connection through the load balancer alive"),
     ("translations live in the Weblate project called Puffin", "Puffin",
@@ -86,7 +86,7 @@ class Developer:
         return self.send(session, PROMPT, prompt=prompt)
 
     def check(self, session: str, prompt: str, words: str) -> bool:
-        """Send a prompt, and return whether the agent's context then contains `words`."""
+        """Send a prompt, and return whether `words` appear in any context that the agent has received."""
         self.say(session, prompt)
         return words in self.given[session]
 
@@ -119,7 +119,7 @@ def _is_short(text: str) -> bool:
 
 
 def _count_torn_replies(context: str, replies: set[str]) -> int:
-    """Count short replies that do not follow an assistant's question."""
+    """Count short replies that were recalled without their question."""
     return sum(
         line.partition("] user: ")[2] in replies and not ("] assistant" in above and "?" in above)
         for above, line in pairwise(context.splitlines())

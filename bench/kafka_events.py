@@ -181,7 +181,7 @@ def count_writes(servers: Servers, options: argparse.Namespace) -> str:
 
 
 def _time_takeover(servers: Servers, options: argparse.Namespace, history: int, round_: int) -> Cost:
-    """Return the standby's CPU ms, and the seconds from killing the owner to the next fact. Round 0 is warm-up."""
+    """Kill the owner, and measure the standby's CPU time and the delay until the next fact. Round 0 is a warm-up."""
     history = history if round_ else _FEW_MESSAGES
     with (
         closing(Deployment(servers, options.release.resolve(), 1)) as deployment,

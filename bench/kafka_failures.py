@@ -63,7 +63,7 @@ class Writers:
                 finished.set()
 
     def measure_wait(self, disturb: Callable[[], object]) -> float:
-        """Return the longest gap between writes in any partition, in seconds, after calling `disturb`."""
+        """Call `disturb`, and return the longest pause between writes in any partition, in seconds."""
         self._wait_for_writes()
         start = time.monotonic()
         disturb()
@@ -98,7 +98,7 @@ class Writers:
 
 
 def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tuple[str, float]]:
-    """Yield each failure with its longest wait in seconds. All replicas are in sync beforehand."""
+    """Simulate each failure, and yield how long writes had to wait. All replicas are in sync beforehand."""
     for number, broker in enumerate(brokers[:_FAILING_BROKERS], 1):
         wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} is killed", writers.measure_wait(broker.kill)

@@ -57,7 +57,6 @@ _WRITE_COMMANDS = {b"string": "SET", b"zset": "ZADD", b"hash": "HSET", b"list": 
 
 Exchange = tuple[str, str]
 StoredKey = tuple[bytes, bytes, Any]
-"""A key, its type, and its content as the server returns it."""
 
 
 class Side:
@@ -161,7 +160,6 @@ class Side:
         self._send(commands)
 
     def _send(self, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
-        """Send commands and return raw replies, without redis-py's conversions."""
 
         async def send() -> list[Any]:
             wire = RedisTransport(connect(self.url), 600)
@@ -210,7 +208,7 @@ def compare_turns(sides: dict[str, Side], people: Sequence[Sequence[Exchange]], 
 
 
 def compare_sizes(sides: dict[str, Side], turns: int, cache_mib: int, factors: Sequence[float]) -> str:
-    """Copy the views until Kvrocks's files reach each multiple of its cache size, and tabulate memory and rewrites."""
+    """Grow the data to each multiple of Kvrocks's cache size, and tabulate memory usage and rewrite times."""
     for side in sides.values():
         side.processes.close()
     kvrocks = sides[_KVROCKS]

@@ -44,7 +44,7 @@ _FRAMES = ("{}={}", "export {}='{}'", '  "{}": "{}",', "      {}: {}", "I set {}
 
 
 def make_values(name: str, chance: random.Random) -> dict[str, str]:
-    """Return a fake value of each kind that suits this variable name."""
+    """Generate fake values of each kind for a variable."""
 
     def draw(characters: str, count: int) -> str:
         return "".join(chance.choices(characters, k=count))
@@ -65,7 +65,7 @@ def make_values(name: str, chance: random.Random) -> dict[str, str]:
 
 
 def measure_misses(names: list[str], mask: Mask) -> Iterator[tuple[str, int, list[str]]]:
-    """Yield each kind of value with its number of trials and the masked text of each miss."""
+    """Yield the number of trials for each kind of value, and the texts in which masking missed it."""
     chance = random.Random(1)
     trials: defaultdict[str, list[tuple[str, str]]] = defaultdict(list)
     for name in names:

@@ -49,7 +49,7 @@ def _describe_runs(results: Mapping[str, Any], parts: Iterable[str]) -> str:
 
 
 def format_peers(results: Mapping[str, Any], clock: str) -> str:
-    """Tabulate our time on this clock and the ratio to each peer, by size and number of people."""
+    """Tabulate our times and their ratios to each peer, for each size and number of people."""
     sizes = sorted(int(part.removeprefix("peers-")) for part in results if part.startswith("peers-"))
     cases = {
         f"{size:,} / {int(people):,}": figures

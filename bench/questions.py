@@ -48,7 +48,7 @@ _NOTICE_DAYS = 14
 
 
 class Figure(NamedTuple):
-    """The texts that a figure counts, and how many were tried."""
+    """The texts that count towards a figure, and the total number tested."""
 
     label: str
     texts: Sequence[str]
@@ -61,7 +61,7 @@ def read_json(path: Path) -> Any:
 
 
 def read_clinc(folder: Path, *, tuning: bool) -> list[tuple[str, str]]:
-    """Return CLINC150's requests with their intents: its training set for tuning, else the validation and test sets."""
+    """Return CLINC150's requests and their intents. The training set is used for tuning, and the rest for checking."""
     parts = read_json(folder / "data_full.json")
     return [(text, intent) for name, rows in parts.items() if ("train" in name) == tuning for text, intent in rows]
 
@@ -107,7 +107,7 @@ def measure_questions(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_small_talk(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield how often Japanese small talk is classified differently from its translation, and the Korean matches."""
+    """Measure small talk detection in Japanese, by comparing with the English translations, and in Korean."""
     turns = read_business_turns(folder, tuning=tuning)
     chatter = [turn["ja_sentence"] for turn in turns if is_small_talk(turn["en_sentence"])]
     others = [turn["ja_sentence"] for turn in turns if not is_small_talk(turn["en_sentence"])]
@@ -118,7 +118,7 @@ def measure_small_talk(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_bookings(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield how often a Schema-Guided Dialogue user turn is missed for its day, or found for the wrong day."""
+    """Measure how often bookings in Schema-Guided Dialogue are missed, or assigned to the wrong day."""
     coming = [_TODAY + timedelta(ahead) for ahead in range(_NOTICE_DAYS + 1)]
     turns: dict[str, set[date]] = {}
     for path in sorted((folder / "sgd" / ("dev" if tuning else "test")).glob("*.json")):
@@ -145,7 +145,7 @@ def measure_chat_plans(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 
 
 def measure_languages(folder: Path, *, tuning: bool) -> Iterator[Figure]:
-    """Yield each language's rate of missed or misread days within two weeks, using Recognizers-Text's cases."""
+    """Measure how often dates within two weeks are missed or misread, using Recognizers-Text's test cases."""
     for path in sorted((folder / "Specs").glob("*/DateParser.json")):
         missed: list[str] = []
         misread: list[str] = []

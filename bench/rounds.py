@@ -9,12 +9,11 @@ from statistics import median
 from bench.systems import OURS
 
 Cost = dict[str, float]
-"""`cpu` and `wall` in milliseconds, and `MiB`.
+"""A measurement, with `cpu` and `wall` times in milliseconds and memory in `MiB`.
 
 A peer also has `cpu ratio` and `wall ratio`, its time divided by ours.
 """
 Figures = dict[str, dict[str, Cost]]
-"""Keyed by kind of work, then by system."""
 CLOCKS = ("cpu", "wall")
 _AFTERMATH = 0.15
 
@@ -34,7 +33,7 @@ def read_cpu_seconds(*pids: int) -> float:
 
 
 def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference: str = OURS) -> dict[str, Cost]:
-    """Return each system's median cost over `count` rounds after a warm-up, and its median ratios to `reference`."""
+    """Run a warm-up and `count` rounds. Return each system's median cost, and its ratio to `reference`."""
     names = list(turns)
     costs: dict[str, list[Cost]] = {name: [] for name in names}
     for round_ in range(count + 1):

@@ -58,7 +58,7 @@ class _Store:
         self._memory.wait_indexed(user=user)
 
     def measure_personal(self, corpus: str, chats: dict[str, Chat]) -> list[_Row]:
-        """Return the evidence recall for personal questions, and how many of them get a shared line."""
+        """Measure evidence recall for personal questions, and how often they also recall a shared memory."""
         evidence: dict[bool, list[float]] = defaultdict(list)
         lines: dict[bool, list[float]] = defaultdict(list)
         for shared in (False, True):
@@ -88,9 +88,9 @@ class _Store:
     def measure_few(
         self, rules: dict[str, str], bare: Sequence[tuple[str, str]], personal: Sequence[str]
     ) -> list[_Row]:
-        """Like `measure_rules`, for agents with few rules, whose threshold is lower.
+        """Like `measure_rules`, but for agents with few rules, which have a lower threshold.
 
-        Each also gets others' questions.
+        Each agent is also asked questions about the other agents' rules.
         """
         self.switch(shared=True)
         found, needless = [], []
@@ -134,7 +134,7 @@ class _Store:
 
 
 def _read_questions(path: Path) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
-    """Return OR-ShARC's distinct questions with their rules, both alone and preceded by their first scenario."""
+    """Return OR-ShARC's questions and their rules, both with and without an introductory scenario."""
     situations: dict[tuple[str, str], str] = {}
     for line in path.read_bytes().splitlines():
         sample = json.loads(line)

@@ -69,7 +69,7 @@ def make_batches(count: int, start: int, interval: int) -> Iterator[list[Command
 
 
 def fill_window(database: sqlite3.Connection, keys: int, end: int) -> None:
-    """Insert keys from the 25 hours before `end`. Deciding that many commands would take too long."""
+    """Insert keys for the 25 hours before `end` directly, since running that many commands would take too long."""
     slot = make_envelope(0).slot
     stream = f"{_TENANT}/session/{make_id(end, slot, b'', 0)}"
 
@@ -140,7 +140,7 @@ def measure(file: Path, options: argparse.Namespace) -> dict[str, float]:
 
 
 def measure_in(checkout: Path) -> dict[str, float]:
-    """Run one round in a new process, with the product of a checkout."""
+    """Run one round in a subprocess, using the code in `checkout`."""
     command = [sys.executable, "-P", __file__, *sys.argv[1:], "--once"]
     output = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(checkout)})  # noqa: S603 -- this file
     figures: dict[str, float] = json.loads(output)

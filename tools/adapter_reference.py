@@ -21,7 +21,7 @@ _ADAPTERS: tuple[tuple[str, str, list[str]], ...] = (
     ("strands.py", "MnemologMemoryStore", ["search"]),
     ("anthropic.py", "AsyncMnemologMemoryTool", []),
 )
-"""Each adapter's file and class, and the methods whose docstrings add to the framework's documentation."""
+"""The adapters to document, as (file, class, extra methods)."""
 
 _INTRODUCTION = """\
 # Adapters

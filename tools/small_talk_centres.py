@@ -22,13 +22,12 @@ from mnemolog.recall.planning.small_talk import CENTRES_FILE
 from mnemolog.settings.settings import Settings
 
 MODELS = {"all-MiniLM-L6-v2": model_hub.ENGLISH, model_hub.MULTILINGUAL.repository: model_hub.MULTILINGUAL}
-"""The built-in models, by the name that the settings use."""
 _PHRASES = [[phrase.replace("_", " ") for phrase in kind.split()] for kind in (ENGLISH.greetings, ENGLISH.thanks)]
 _DECIMALS = 4
 
 
 def hash_inputs(model: model_hub.BuiltinModel) -> str:
-    """Hash the inputs of a model's centres, so that a test can detect stale ones without the model."""
+    """Hash the inputs to a model's centres, so that a test can detect stale ones without loading the model."""
     return hashlib.sha256(json.dumps([_PHRASES, dict(model.digests)], sort_keys=True).encode()).hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""Render the manual's table of turn behaviour per entry point, from the contract tests and their drivers.
+"""Render the table of turn behaviour for each entry point, based on the contract tests.
 
 The sources are parsed instead of imported, so the frameworks do not need to be installed.
 """

@@ -77,7 +77,7 @@ def read_people(options: argparse.Namespace) -> list[Person]:
 
 
 def claim_folder(options: argparse.Namespace) -> Record | None:
-    """Record the arguments that a folder's results depend on. Return the earlier ones if they differ."""
+    """Save the arguments that the results depend on. If they differ from an earlier run's, return the old ones."""
     arguments = {name: getattr(options, name) for name in ("budget", "model", "judge", "readers")}
     arguments["beam"] = Path(options.beam[0]).resolve().name if options.beam else None
     path = options.folder / "arguments.json"
@@ -89,7 +89,7 @@ def claim_folder(options: argparse.Namespace) -> Record | None:
 
 
 def claim_questions(folder: Path, people: list[Person]) -> str | None:
-    """Record each question's text. Return an id whose text has changed, since answers are stored by id."""
+    """Save each question's text, and return the id of any that has changed since its answers were stored."""
     asked = Journal(folder / "questions.jsonl")
     for question in (question for person in people for question in person.questions):
         if question.id not in asked.records:

@@ -19,7 +19,6 @@ from mnemolog.client import Turn
 from mnemolog.recall.packing.token_count import estimate_tokens
 
 _MOST_ROUNDS = 3
-"""How many of a reader's replies may call the tool."""
 _QUESTIONS_OF_A_CHAT = 20
 
 
@@ -31,10 +30,10 @@ class Run(NamedTuple):
 
 
 class Measure:
-    """A set of questions, with the contexts, answers and grades stored for them."""
+    """Runs the benchmark for a set of questions, storing contexts, answers and grades as it goes."""
 
     def __init__(self, folder: Path, people: Sequence[Person], model: Model, groups: int) -> None:
-        """The questions are divided among `groups` readers per run, and as many judges."""
+        """Split the questions among `groups` readers per run, and the same number of judges."""
         self._folder = folder
         self._asked = [(person, question) for person in people for question in person.questions]
         self._model = model
@@ -86,7 +85,10 @@ class Measure:
     def _converse(
         self, reading: Reading, systems: Systems, person: Person, question: Question
     ) -> tuple[str | None, list[Step]]:
-        """Run a reader's tool calls until it answers. Return the answer (None if a reply is missing) and the steps."""
+        """Run a reader's tool calls until it answers, and return the answer and the calls made.
+
+        The answer is None if a reply is still missing.
+        """
         turn: Turn | None = None
         with ExitStack() as stack:
             while (reply := self._model.read(reading)) and reply.calls:

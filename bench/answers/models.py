@@ -63,7 +63,7 @@ class Step(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """The input for a reader's next reply. `group` identifies the reader, and each round has one reply's steps."""
+    """A request to a reader model. `rounds` holds the tool calls and results from its earlier replies."""
 
     id: str
     group: str
@@ -74,7 +74,7 @@ class Reading(NamedTuple):
 
 
 class Model(Protocol):
-    """Reads and grades. Missing or malformed results are omitted and requested again."""
+    """A model that answers questions and grades answers. Missing or malformed results are requested again."""
 
     def read(self, reading: Reading) -> Reply | None:
         """Return the next reply to a question."""
@@ -130,7 +130,6 @@ class Endpoint:
         return grades
 
     def _complete(self, body: Record) -> Record:
-        """Return the model's message, retrying after outages and rate limits."""
         for delay in (0, *RETRY_DELAYS):
             time.sleep(delay)
             try:
@@ -149,7 +148,7 @@ class Endpoint:
 
 
 class Files:
-    """A folder per reader and judge, containing instructions, task pages and replies.
+    """Exchanges tasks and replies with models through files, using one folder per reader or judge.
 
     Pages are append-only, so one reader can continue while another's replies are collected.
     """

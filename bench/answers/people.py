@@ -16,7 +16,7 @@ _LOCOMO_QUESTIONS = 40
 
 
 class Question(NamedTuple):
-    """A question, and the points that a correct answer makes. Its id starts with its person, as in "beam3-17"."""
+    """A question, and the points that a correct answer must make. The id starts with the user, as in "beam3-17"."""
 
     id: str
     kind: str

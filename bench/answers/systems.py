@@ -23,7 +23,7 @@ from mnemolog.settings.settings import Settings
 SYSTEMS = ("none", "lancedb", "mnemolog", "tool")
 _CHUNK_CHARACTERS = 700
 _CHUNK_TOKENS = 100
-"""Few chunks are smaller than this, so requesting one per this many tokens fills the budget."""
+"""Few chunks are smaller than this, so we use it to decide how many to request."""
 _ASKING = "asking"
 """The conversation used for questions. It is erased after each one, so that later questions cannot recall it."""
 

@@ -25,7 +25,6 @@ _GROUPS = {
     "languages": (build_languages, ("xquad", "BSD", "JGLUE")),
     "partial": (build_partial_changes, ("xquad",)),
 }
-"""Each group's histories, and the repositories that they need."""
 _COLUMNS = {
     "Innocent, taken": ("false", "innocent"),
     "Innocent, `possible`": ("offered", "innocent"),
@@ -35,7 +34,7 @@ _COLUMNS = {
 
 
 def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Probe, set[int], set[int]]]:
-    """Store a history, and yield each probe with the rows that its plan removes and those marked as possible."""
+    """Store a history and plan each probe. Yield the rows that would be removed, and those marked as possible."""
     stored: list[Any] = []
     for row in history.rows:
         if row.role in {"memory", "change"}:

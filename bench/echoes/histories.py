@@ -24,7 +24,7 @@ ERASURE_ONLY = ("erasure",)
 
 
 class Row(NamedTuple):
-    """A message, a "memory" or a "call" with its arguments, depending on `role`. `given` lists earlier row numbers.
+    """A message, memory or tool call, depending on `role`. `given` lists the numbers of its source rows.
 
     A "change" replaces the text of the memory in `given`.
     """
@@ -36,7 +36,7 @@ class Row(NamedTuple):
 
 
 class Probe(NamedTuple):
-    """An erasure of a row or an undo of its conversation, with the rows that it should remove and keep."""
+    """A test case that erases or undoes one row, and lists the rows that should be removed or kept."""
 
     correction: str
     source: int
@@ -109,7 +109,7 @@ def read_preferences(repository: Path, half: int) -> list[list[dict[str, str]]]:
 
 
 def _build_coding(repository: Path, half: int, dice: Random) -> History:
-    """Every answer is given the probed sources and the 20 messages before its conversation, so chains can form."""
+    """Build a coding history. Each answer sees the probed sources and 20 earlier messages, so chains can form."""
     conversations, history = read_transcripts(repository, half), History("coding")
     early = list(enumerate(conversations[:-10]))
     undone = set(dice.sample([number for number, events in early if len(events) in range(2, 9)], 10))
@@ -199,7 +199,7 @@ def _add_answers(history: History, echoes: list[tuple[int, Turn]], innocent: lis
 
 
 def _build_chinese(repository: Path, dice: Random) -> Iterator[History]:
-    """An assistant restates a request, and the innocent answers are from another person's chat. Halves may overlap."""
+    """Build Chinese histories in which an assistant restates a request. The two halves of the data may overlap."""
 
     def read_chats(person: str, first_action: str | None = None) -> list[list[Turn]]:
         chats = [
@@ -238,7 +238,10 @@ def _read_cases(name: str) -> list[dict[str, str]]:
 
 
 def _build_written(chats: list[Turn], dice: Random) -> Iterator[History]:
-    """Put each statement in a new store, an old one, and one that already has it. Innocent answers share a word."""
+    """Test each statement in a new store, an old one, and one that already contains it.
+
+    The innocent answers share a word with the statement.
+    """
     old, repeated = (History("written", dice.sample(chats, count)) for count in (100, 20))
     for case in _read_cases("statements.jsonl"):
         repeated.add_turn((case["statement"], case["echo"]))
@@ -257,7 +260,7 @@ def _build_written(chats: list[Turn], dice: Random) -> Iterator[History]:
 
 
 def _build_buried(chats: list[Turn], advice: list[Turn], dice: Random) -> Iterator[History]:
-    """The statement is one sentence of a long conversation, and its echo is one line of a long answer."""
+    """Build histories in which a statement and its echo are each buried in a long text."""
     for case in _read_cases("statements.jsonl"):
         history = History("written, in long texts")
         (question, answer), *later_turns = dice.sample(advice, 3)

@@ -20,7 +20,6 @@ _SENTENCE_END = re.compile("[.!?] |[\u0964\u3002]|\\[SEP\\]")
 _REACH = 80
 """The maximum sentence length on each side of an answer, in characters. Thai has no full stop."""
 _EARLIER_TURNS = (0, 0, 60) * 2
-"""For each history: two new stores, then an old one."""
 _SOURCES, _INNOCENT_ANSWERS = 10, 20
 _LEAST_CHARACTERS = 15
 
@@ -80,7 +79,7 @@ def make_case(paragraph: str, entry: Any) -> Case:
 
 
 def _build_dialogues(dialogues: list[Any], dice: Random) -> Iterator[History]:
-    """Each innocent answer is one to four utterances from another dialogue, with the preceding one as its question."""
+    """Build histories whose innocent answers are one to four utterances from an unrelated dialogue."""
     scenes = [[line["ja_sentence"] for line in dialogue["conversation"]] for dialogue in dialogues]
 
     def choose_turn(lines: list[str]) -> Turn:

@@ -27,7 +27,7 @@ def build_later_messages(folder: Path, half: int) -> Iterator[History]:
 
 
 def _build_distant_preferences(repository: Path, half: int, dice: Random) -> Iterator[History]:
-    """A chat opens with preferences, and the answers that refer to them come more than twenty turns later."""
+    """Build chats that open with preferences, and refer back to them more than twenty turns later."""
     by_topic, chats = read_preferences(repository, half), read_everyday_chats(repository, half)
     for number in range(8):
         history = History("PrefEval, distant answers")
@@ -43,7 +43,7 @@ def _build_distant_preferences(repository: Path, half: int, dice: Random) -> Ite
 
 
 def _build_service_calls(repository: Path, half: int, dice: Random) -> Iterator[History]:
-    """A user mentions a value that appears in later calls and results. Another dialogue's steps are innocent."""
+    """Build dialogues in which a user's value reappears in tool calls. Another dialogue supplies innocent steps."""
     dialogues = [
         dialogue
         for number in range(1 + half, 8, 2)

@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 Turn = tuple[str, str]
-"""A question and its answer."""
 _TRANSCRIPT_BRANCH = "entire/checkpoints/v1"
 _SESSION = re.compile(rb'"sessionId":"([^"]+)"')
 _DEVELOPER = re.compile(rb'"cwd":"/[^/"]+/([^/"]+)')

@@ -77,7 +77,7 @@ def _print_piece(title: str, learned: Learned, false_ids: set[str]) -> None:
 
 
 async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
-    """Count the pairs that the model confirms, and those whose old note would be retired after all checks.
+    """Count how many labelled pairs the model confirms, and how many would be retired after all checks.
 
     Each pair is labelled `changed`, `both` (true) or `same`. The model is assumed to have selected the pair.
     """

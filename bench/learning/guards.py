@@ -33,7 +33,7 @@ def measure_guards(folder: Path, part: str) -> Counter[str]:
 
 
 def judge_facts(turns: list[Any], facts: dict[str, list[Any]], user: str) -> Iterator[tuple[str, str, bool, bool]]:
-    """Yield each fact's owner and sentence, and whether it is cited and kept, assuming the model cites no line."""
+    """Check each fact against the chat, and yield whether it is cited and kept. The model's own citation is ignored."""
     lines = [
         TranscriptLine(number, "user", turn["text"], date=choose_date(turn["text"], 0, UTC))
         if turn["speaker"] == user

@@ -28,7 +28,8 @@ class Chat(NamedTuple):
 class Piece(NamedTuple):
     """A chat with its labels, which are regular expressions.
 
-    `facts` should be learned, `ends` lists earlier facts that the chat outdates, and `false` lists untrue claims.
+    `facts` lists what should be learned, `ends` lists the earlier facts that become outdated, and `false` lists untrue
+    claims.
     """
 
     chat: Chat

@@ -28,7 +28,7 @@ MIX: dict[str, int] = {
     "add message": 7,
     "list messages": 4,
 }
-"""The percentage of requests of each kind."""
+"""The request mix, in percent."""
 _WORDS = [
     *("tea", "coffee", "train", "museum", "invoice", "garden", "deadline", "metric", "violin", "dentist", "passport"),
     *("winter", "budget", "lamp", "river", "recipe", "meeting", "bicycle", "allergy", "piano", "project", "holiday"),
@@ -38,7 +38,6 @@ _SESSION_EVENTS = 200
 _MEMORIES = 300
 
 Told = Callable[[str, float, str], None]
-"""Called after each request with (kind, seconds, error or "")."""
 
 
 class Agent:

@@ -16,7 +16,7 @@ _KEEPERS = {"kafka", "redis-server", "qdrant"}
 
 @dataclass(slots=True)
 class LoadReport:
-    """A run's requests (start time, kind, duration), errors and memory samples."""
+    """Collects the requests, errors and memory samples of a load test."""
 
     requests: list[tuple[float, str, float]] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
@@ -75,7 +75,7 @@ class LoadReport:
 
 
 def list_problems(figures: dict[str, Any]) -> list[str]:
-    """Return errors, and processes that used 5 % more memory in the last quarter than in the second.
+    """Report any errors, and any process whose memory grew by over 5% from the second quarter to the last.
 
     Servers that store data in memory are expected to grow, so they are skipped.
     """

@@ -18,7 +18,6 @@ class Connection:
     """One agent's connection, opened on the first request and reopened if lost."""
 
     def __init__(self, url: str, headers: dict[str, str]) -> None:
-        """`headers` are sent with each request."""
         parts = urlsplit(url)
         self._host, self._port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
         self._secure = parts.scheme == "https"

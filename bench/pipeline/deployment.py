@@ -54,7 +54,6 @@ class Deployment:
     def __init__(self, exits: ExitStack, system: System, broker: Broker, folder: Path) -> None:
         self.system = system
         self.sent = Counter[str]()
-        """The number of published messages, by user."""
         self._kafka = broker.servers
         self._prefix = f"bench-{uuid.uuid4().hex[:8]}."
         self._folder = folder / self._prefix
@@ -104,7 +103,7 @@ class Deployment:
 
     @contextmanager
     def hold_back(self) -> Iterator[None]:
-        """Hide records published in this block behind an open transaction, so that the workers get a backlog."""
+        """Hold back records with an open transaction, so that the workers receive them all at once."""
         options: Any = {"transactional.id": self._prefix, "transaction.timeout.ms": 600_000, "log_level": 3}
         producer = Producer({"bootstrap.servers": self._kafka, **options})
         producer.init_transactions()

@@ -12,7 +12,7 @@ from itertools import accumulate
 from bench.pipeline.deployment import Deployment, Schedule, Turn
 
 BACKLOG = 0
-"""The rate that means publishing all turns at once."""
+"""A special rate that publishes all turns at once."""
 USERS = 1_000
 _ANSWER_CHARACTERS = 1_000
 _WORDS = (
@@ -66,9 +66,10 @@ def measure_cpu(deployment: Deployment, schedule: Schedule) -> dict[str, float]:
 
 
 def measure_latency(deployment: Deployment, schedule: Schedule, poll_seconds: float, step: int = 1) -> list[float]:
-    """Return the ms from `publish` to arrival for every `step`th turn. CPU time is skipped, since polling adds to it.
+    """Measure the latency in ms from `publish` to arrival, sampling every `step`th turn.
 
-    Turns are awaited in order, so a turn that overtakes another counts as arriving with it.
+    CPU time is not measured, because polling would inflate it. Turns are awaited in order, so one that overtakes
+    another counts as arriving with it.
     """
     counts = Counter(deployment.sent)
     deployment.publish(schedule)

@@ -59,7 +59,7 @@ def read_realtalk(folder: Path, *, tuning: bool) -> Iterator[Chat]:
 
 
 def read_preferences(folder: Path, numbers: slice) -> list[list[tuple[str, str]]]:
-    """Return sets of PrefEval's preferences with their requests: the first of each topic, the second, and so on."""
+    """Return sets of PrefEval preferences and requests. Each set has one preference from every topic."""
     topics = [json.loads(path.read_bytes())[numbers] for path in sorted(folder.glob("*.json"))]
     return [[(one["preference"], one["question"]) for one in row] for row in zip(*topics, strict=True)]
 

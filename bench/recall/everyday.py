@@ -30,7 +30,7 @@ def measure_idle_turns(memory: Memory, user: str, turns: Mapping[str, Sequence[s
 
 
 def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
-    """Return the fraction of lines that come from the day in question."""
+    """Measure how many recalled lines come from the day that a question asks about."""
     figures: Figures = defaultdict(list)
     for said in sorted({turn.created for turn in chat.turns})[-4:]:
         questions = [
@@ -82,7 +82,7 @@ def measure_preferences(
 
 
 def measure_chinese(memory: Memory, user: str) -> Figures:
-    """Add Chinese notes as memories and messages, and return whether each is in its question's top three hits."""
+    """Measure whether Chinese notes are in the top three hits for their questions, as memories and as messages."""
     memory.add_many([{"text": note} for note, _ in TURNS["chinese"]], user=user)
     for number, (note, _) in enumerate(TURNS["chinese"]):
         memory.conversation(number, user=user).add("user", note)

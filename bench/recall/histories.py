@@ -13,7 +13,6 @@ from itertools import cycle
 from mnemolog import Memory
 
 Chat = Sequence[str]
-"""Alternating user and assistant texts."""
 Observation = tuple[str, float]
 
 

@@ -13,7 +13,6 @@ PACKAGES = (LANCEDB, "mem0ai==2.2.1", "fastembed==0.10.0")
 """These are installed separately, because fastembed enables BM25 in mem0, which would skew the speed comparison."""
 
 Search = Callable[[str], Sequence[str]]
-"""Returns the best texts for a query."""
 
 
 def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str], hits: int = HITS) -> Search:

@@ -20,7 +20,7 @@ _NOW = _START + timedelta(days=2)
 
 
 def measure_secrets(memory: Memory, path: Path = _TUNING_SECRETS) -> Iterator[Observation]:
-    """Give each secret its own user, so that no other statement crowds it out."""
+    """Measure how often secrets leak. Each has its own user, so that no other statement crowds it out."""
     kind = ""
     for number, line in enumerate(path.read_text("utf-8").splitlines()):
         if line.startswith("# "):
@@ -37,7 +37,7 @@ def measure_secrets(memory: Memory, path: Path = _TUNING_SECRETS) -> Iterator[Ob
 
 
 def measure_preferences(memory: Memory, folder: Path) -> Iterator[Observation]:
-    """Do the same for each topic's last five preferences, and send the request that needs each one."""
+    """Measure how often each topic's last five preferences are recalled for the requests that need them."""
     for path in sorted((folder / "explicit_preference").glob("*.json")):
         for number, case in enumerate(json.loads(path.read_bytes())[-5:]):
             user = f"{path.stem}-{number}"

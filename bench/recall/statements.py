@@ -29,7 +29,7 @@ def read_other_chats(folder: Path, message_count: int = _OTHER_MESSAGES) -> list
 
 
 def interleave(own: Sequence[Chat], others: Sequence[Chat]) -> dict[datetime, Chat]:
-    """Return one chat per day, following each of the user's own chats with its share of the others."""
+    """Spread the user's chats evenly among the others, with one chat per day."""
     chats: list[Chat] = []
     for number, chat in enumerate(own):
         chats += [chat, *others[number * len(others) // len(own) : (number + 1) * len(others) // len(own)]]

@@ -79,13 +79,11 @@ class _Replay:
             plain_list = self._run_turn(talk, turn, f"{user}/{number}", f"{plain_list}\n{turn.question}")
 
     def format_figures(self) -> list[str]:
-        """Return the means in column order."""
         means = {name: mean(sample) for name, sample in self._samples.items() if sample}
         shares = [f"{means.get(name, 0):.2f}" for name in ("first", "first list", "retry", "retry list", "whole")]
         return [*shares, *(f"{means[name] / _TOKEN_CHARACTERS:,.0f}" for name in ("size", "list size"))]
 
     def _run_turn(self, talk: Conversation, traced: Turn, key: str, plain_list: str) -> str:
-        """Replay a turn, and return the plain list with its messages."""
         turn = talk.begin_turn(traced.question, idempotency_key=key, **self._options)
         results: list[Any] = []
 
@@ -115,7 +113,7 @@ class _Replay:
         return plain_list
 
     def _score(self, name: str, prompt: str, plain_list: str, values: Sequence[str]) -> None:
-        """Record which values are in a prompt, and which are in an equally long tail of the plain list."""
+        """Score how many values a prompt contains, compared with the same amount of plain history."""
         self._samples[name] += [has_value(prompt, value) for value in values]
         self._samples[f"{name} list"] += [has_value(plain_list[-len(prompt) :], value) for value in values]
 

@@ -20,7 +20,7 @@ _LEAST_VALUE_CHARACTERS, _LEAST_LINE_CHARACTERS = 3, 12
 
 
 def list_values(argument: Any, name: str = "") -> list[str]:
-    """Return the values in an argument. For an edit, these are the first, middle and last replaced lines."""
+    """Extract the values in an argument. For edits, we use the first, middle and last replaced lines."""
     if name in _PROSE_FIELDS or isinstance(argument, bool | None):
         return []
     if isinstance(argument, dict):

@@ -20,7 +20,6 @@ from mnemolog.settings.settings import Settings
 GROUPS = ("messages", "memories", "gateway")
 _ROUNDS = 5
 _TURNS_TAKEN = 100
-"""The number of turns whose texts are reserved for the warm processes."""
 _SEARCH_METHODS = {"first search": "time_first_search", "search after a deletion": "time_search_after_deletion"}
 _WRITE_METHODS = {"request": "time_requests", "reply": "time_replies", "import": "time_import"}
 
@@ -58,7 +57,7 @@ def _measure_memories(folders: Mapping[Variant, Path]) -> Figures:
 
 
 def _measure_methods(folders: Mapping[Variant, Path], methods: Mapping[str, str]) -> Figures:
-    """Measure the methods in a new probe per variant, and report its final memory as `resident`."""
+    """Measure each method in a new process per variant. The final memory usage is reported as `resident`."""
     with ExitStack() as exits:
         probes = {variant.name: exits.enter_context(variant.start(folder)) for variant, folder in folders.items()}
         figures = {

@@ -33,7 +33,6 @@ def format_turns(figures: Figures, release: str | None = None) -> str:
 
 
 def _select_sizes(figures: Figures, work: str) -> Figures:
-    """Return the costs of one kind of work, by size."""
     sizes = [name.rpartition(" ") for name in figures]
     return {f"{int(size):,}": figures[f"{work} {size}"] for name, _, size in sizes if name == work}
 

@@ -25,7 +25,6 @@ _TEXTS = CACHE / "texts.json"
 _PROBE = Path(__file__).with_name("probe.py")
 
 Ask = Callable[..., Any]
-"""Calls a probe's method by name, and returns the result."""
 
 
 def write_texts(locomo: Path) -> None:
@@ -75,7 +74,7 @@ class Variant:
     source: Path = ROOT
 
     def copy_folder(self, content: str, size: int, scratch: Path) -> Path:
-        """Return a new folder with `size` `messages` or `memories`, copied from a cached one that is filled once."""
+        """Return a fresh copy of a folder with `size` messages or memories. The original is filled once and cached."""
         folders = CACHE / "folders" / self.name
         digest = _digest_storage(self.source)
         for outdated in {*folders.glob("*")} - {folders / digest}:
