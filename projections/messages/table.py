@@ -28,12 +28,15 @@ Mask = NDArray[np.bool_]
 Places = NDArray[np.intp]
 
 NONE = -1
-"""No message. As an index it reads an array's last entry, so callers mask the result or append a dummy entry."""
+"""The position used for a missing message.
+
+As an index, it selects an array's last entry, so callers must mask the result or append a dummy entry.
+"""
 PREVIOUS, NEXT = 0, 2
-"""Rows of `MessageTable.neighbours`. The row after each has the messages at a distance of two."""
+"""Row numbers in `MessageTable.neighbours`. Add 1 to get the messages that are two steps away."""
 _ROW_BYTES = 200
 _FEW_ROWS = 8
-"""Up to this many new rows are compared with a column individually, which avoids sorting."""
+"""For this few new rows, comparing each one with a column is cheaper than sorting."""
 _COLUMNS = (
     *("number", "time", "length", "hash", "folded_hash", "turn_hash"),
     *("by_assistant", "asks", "is_abridged", "names_question", "is_step"),
@@ -53,7 +56,7 @@ def make_block_fields(rows: Sequence[Row]) -> Fields:
 
 
 def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
-    """Return the columns of those messages that have speech, and their texts as they are indexed."""
+    """Build the columns for the messages that contain speech. Also return the texts to index."""
     rows = sorted(rows, key=itemgetter("ordinal"))
     last_numbers = {row["group"]: row["number"] for row in rows}
     speech_by_row = [(row, extract_speech(row)) for row in rows]
@@ -79,7 +82,6 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
 
 
 def _make_text_columns(speeches: Sequence[str], labelled_texts: Sequence[str]) -> Fields:
-    """Return each text's length, and the hashes that find its copies."""
     return {
         "length": np.array([len(speech.encode()) for speech in speeches], np.int32),
         "hash": np.array([hash_text(speech) for speech in speeches], np.int64),
@@ -88,7 +90,6 @@ def _make_text_columns(speeches: Sequence[str], labelled_texts: Sequence[str]) -
 
 
 def _make_turn_columns(rows: Sequence[Row], speeches: Sequence[str]) -> Fields:
-    """Return the columns that describe each message's turn and its role in that turn."""
     return {
         "turn_hash": np.array([hash_text(row.get("question") or row["id"]) for row in rows], np.int64),
         "names_question": np.array(["question" in row for row in rows], bool),
@@ -99,7 +100,6 @@ def _make_turn_columns(rows: Sequence[Row], speeches: Sequence[str]) -> Fields:
 
 
 def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
-    """Return the distinct metadata values, and the index of each message's value."""
     abridged = [abridge_metadata(row.get("metadata")) for row in rows]
     numbers = {text: number for number, text in enumerate(dict.fromkeys(text for text, _ in abridged))}
     return {
@@ -128,7 +128,6 @@ class MessageTable:
     """
 
     def __init__(self, blocks: Sequence[Fields] = ()) -> None:
-        """Start with the messages in `blocks`, which are results of `make_block_fields`."""
         self.ids: list[str] = []
         self.texts = TermIndex(blocks)
         self.conversations: dict[str, int] = {}
@@ -198,13 +197,16 @@ class MessageTable:
         self._link_neighbours(start)
 
     def sort_by_chat(self, places: Places) -> Places:
-        """Return ascending positions chat by chat. A question is followed by its answer, and then by its steps."""
-        # One integer that sorts like the tuple (conversation, turn, is_step).
+        """Sort positions by conversation. Each question is followed by its answer, and then by its steps."""
+        # Build a single integer that sorts like the tuple (conversation, turn, is_step).
         keys = (self.conversation[places] * len(self) + self.turn[places]) * 2 + self.is_step[places]
         return places[np.argsort(keys, kind="stable")]
 
     def _link_neighbours(self, start: int) -> None:
-        """Link the messages of the conversations that have grown. A regenerated answer goes between earlier ones."""
+        """Update the neighbours in conversations with new messages.
+
+        A regenerated answer is inserted between older ones.
+        """
         neighbours = np.full((len(self.neighbours), len(self)), NONE, np.intp)
         neighbours[:, :start] = self.neighbours
         places = self.sort_by_chat(_find_sharing(self.conversation, start))
@@ -243,7 +245,7 @@ class MessageTable:
         return selected
 
     def find_open_turn(self, question: MessageQuestion) -> int:
-        """Return the position of the question's turn if it is stored and has no answer yet, or else NONE."""
+        """Return the position of the user's current message if it is stored but unanswered, or else NONE."""
         if not question.turn or question.ongoing is None or question.ongoing not in self.conversations:
             return NONE
         places = np.flatnonzero((self.conversation == self.conversations[question.ongoing]) & ~self.is_step)
@@ -288,7 +290,7 @@ def _find_firsts(column: NDArray[np.int64], start: int) -> Places:
 
 
 def _find_sharing(column: NDArray[np.int64], start: int) -> Places:
-    """Return the earlier positions that share a value with any from `start` on, followed by all from `start` on."""
+    """Return all positions from `start` on, preceded by any earlier positions that share a value with them."""
     if not start:
         return np.arange(len(column))
     earlier = np.flatnonzero(np.isin(column[:start], column[start:], kind="sort"))

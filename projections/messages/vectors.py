@@ -35,9 +35,9 @@ def cut_for_model(row: Row) -> str:
 class Cosines(NamedTuple):
     """The similarity of each message in a table to a query's weighted and plain vectors.
 
-    For a message that was not compared, `weighted` has the mean of such messages, and `plain` has `NOT_COMPARED`.
-    `hidden_variance` is the variance that `weighted` loses as a result, and `hidden_mean` is the mean plain cosine of
-    those messages.
+    If a message was not compared, its `weighted` value is the mean of such messages, and its `plain` value is
+    `NOT_COMPARED`. `hidden_variance` is the variance that `weighted` loses as a result, and `hidden_mean` is the mean
+    plain cosine of those messages.
     """
 
     weighted: Scores
@@ -62,7 +62,7 @@ class VectorQuery(Protocol):
         """The messages from the time periods that the query mentions."""
 
     def list_vectors(self) -> list[Sequence[float]]:
-        """Return the vector to rank by, and then the plain one if that is needed too."""
+        """Return the vector to rank by, followed by the plain vector if that is also needed."""
 
 
 class TableVectors(Protocol):
@@ -82,7 +82,7 @@ class TableVectors(Protocol):
         """Return cosines for at least those messages that could rank highly."""
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
-        """Return the product of each embedded message's vector with each direction; NaN if the vector is gone."""
+        """Return the dot product of each message's vector with each direction. Missing vectors give NaN."""
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
         """Return the best `count` of the given messages for each direction, in no particular order."""

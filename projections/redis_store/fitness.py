@@ -23,7 +23,7 @@ from mnemolog.projections.redis_store.kvrocks import require_safe_settings
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 60.0
 _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])", read_only=True)
-"""Accesses an undeclared key. KEYS has one key, and ARGV has another key in the same slot."""
+"""Tests whether a script may access an undeclared key, which is passed in ARGV and is in the same slot."""
 
 
 class FitnessCheck:
@@ -51,7 +51,7 @@ class FitnessCheck:
         self._valid_until = time.monotonic() + self._valid_seconds
 
     async def _check_settings(self, key: str) -> None:
-        """Raise Unavailable if the key's node may evict keys, or is an unsafe Kvrocks. If INFO is denied, warn once."""
+        """Raise Unavailable if the node may evict keys, or is a misconfigured Kvrocks. Warn once if INFO is denied."""
         try:
             async with self._wire.link(key) as link:
                 if link.is_kvrocks:

@@ -98,7 +98,10 @@ async def _explain_failure(link: Link) -> str:
 
 
 async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
-    """Return the timestamp (µs) since which compacted keys may remain in the manifest, or None after a restart."""
+    """Return how long deleted keys may have been in the manifest, as a timestamp (µs).
+
+    A restart resets this to None.
+    """
     (timestamps,) = await link.ask(("HMGET", f"{app}:manifest", *await _read_run_names(link)))
     return min((int(timestamp) for timestamp in timestamps if timestamp is not None), default=None)
 
@@ -114,7 +117,6 @@ async def _read_run_names(link: Link) -> list[str]:
 
 
 async def _wait_until_idle(link: Link, on_progress: Callable[[], Awaitable[None]]) -> dict[str, str]:
-    """Wait until no requested compaction is running, and return RocksDB's status then."""
     while (status := await link.read_info("rocksdb"))["is_compacting"] == "yes":
         await on_progress()
         await asyncio.sleep(_POLL_SECONDS)

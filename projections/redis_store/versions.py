@@ -110,17 +110,17 @@ def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
 
 
 def name_filling(skipped_offsets: Iterable[int]) -> str:
-    """Return a new random name for a filling that skips the facts at these offsets."""
+    """Generate a random name for a new build of the views. The name includes the offsets of skipped facts."""
     return "@".join([secrets.token_hex(4), *map(str, sorted(skipped_offsets))])
 
 
 def parse_skips(filling: str) -> set[int]:
-    """Return the offsets that a filling has skipped from its start."""
+    """Return the offsets of the facts that were skipped when a build of the views began."""
     return set(map(int, filling.split("@")[1:]))
 
 
 def parse_filling(text: bytes | None) -> str:
-    """Return the name of the filling that a stored checkpoint belongs to; empty if there is none."""
+    """Return the name of the build that a stored checkpoint belongs to, or "" if there is none."""
     return (text or b"").decode().partition(CURRENT)[2].rpartition(" ")[0]
 
 
@@ -183,7 +183,7 @@ class VersionTracker:
         self._moved[partition] = version
 
     async def refresh_version(self, partition: int) -> bool:
-        """Ask Redis for the live version and return whether it differs from the one used for this partition."""
+        """Check Redis for the live version, and return whether this partition was using a different one."""
         if self._pinned is not None:
             return False
         before = self._moved.pop(partition, self._live)
@@ -314,6 +314,6 @@ async def _unlink_discarded(link: Link, checkpoint_key: bytes, keys: Iterable[by
     if parse_checkpoint(text) != DISCARDED:
         await link.ask(("UNWATCH",))
         return False
-    # Readers from an earlier release trust their own checkpoint, so replace it when deleting the first of their keys.
+    # Readers from earlier releases trust their own checkpoint, so overwrite it along with the first deletion.
     discard_commands = [] if text == text_of(DISCARDED).encode() else [("SET", checkpoint_key, text_of(DISCARDED))]
     return await link.transaction([*discard_commands, *(("UNLINK", key) for key in keys)]) is not None

@@ -1,4 +1,4 @@
-"""Read everything in a SQLite store, for an audit: rows with their places, indexes with their members and sizes.
+"""Read the raw rows and indexes of a SQLite store, for an audit.
 
 A *place* is a row's entry in an index. A row has at most one in each *family* of indexes. The store has only one
 partition, so that argument is ignored.
@@ -25,7 +25,7 @@ _PLACES = (
 _MEMBERS = """
 SELECT p.score, coalesce(r.key, '') FROM view_places p LEFT JOIN view_rows r ON r.id = p."row" WHERE p."index" = ?
 """
-"""The outer joins here and above keep a place whose row or index is missing, so that the audit sees the damage."""
+"""These queries use outer joins, so that the audit can see entries whose row or index is missing."""
 
 
 class SqliteDump:
@@ -76,7 +76,7 @@ class SqliteDump:
             yield StoredIndex(name, digest_members(members), size)
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
-        """Return the names of the lists that lack some of these fact offsets."""
+        """Return the names of the offset lists that are missing any of their expected offsets."""
         del partition
         sql = 'SELECT "offset" FROM view_offsets WHERE list = ? AND "offset" BETWEEN ? AND ?'
         return [
@@ -88,7 +88,6 @@ class SqliteDump:
 
 
 def _read_places(place_rows: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
-    """Return a row's index name and score by family, from its results of `_PLACES`."""
     return {family: (index or "", score) for _, family, index, score in place_rows}
 
 

@@ -86,7 +86,7 @@ class Indexer:
         recheck_seconds: float = 0.0,
         pass_markers: Callable[[int, int], int] = lambda _, offset: offset,
     ) -> None:
-        """Facts come from `log`, scopes from `store`; `indexed` is called after each batch.
+        """Facts are read from `log`, and their owners from `store`. `indexed` is called after each batch.
 
         `recheck_seconds` is the minimum interval between reads of the index's checkpoint. It must be 0 unless the index
         updates its checkpoint conditionally, because writing to a lost index would hide the loss. `pass_markers`
@@ -111,7 +111,6 @@ class Indexer:
         """The lag after the last batch, in facts."""
         self._next_check = 0.0
         self._is_full = False
-        """Whether the index rejected the last write for lack of space."""
 
     @property
     def failed(self) -> int:
