@@ -3,9 +3,10 @@
 The verifier is this single file. It only needs the standard library and `cryptography`, so it can be copied anywhere.
 It follows docs/reference/formats.md, which is enough to write another implementation.
 
-Each record of the log, a *fact*, has a `version` in its stream (the facts of one entity) and an `ordinal` in its slot
-(one of 4,096 hash buckets). Its hash is its *link*. A stream's links form a hash chain, and a slot's a Merkle tree. A
-*head* has the size and root of every slot. An erasure keeps the links of the facts that it removes, in its list `took`.
+Each record in the log is a *fact*. It has a `version` in its stream (the facts of one entity), and an `ordinal` in its
+slot (one of 4,096 hash buckets). A fact's hash is called its *link*. A stream's links form a hash chain, and a slot's
+links form a Merkle tree. A *head* records the size and root of every slot. An erasure keeps the links of the facts that
+it removes in its list `took`.
 
     mnemolog-verify export FOLDER [--heads FOLDER --trust KEY]
     mnemolog-verify heads FOLDER --trust KEY
@@ -112,7 +113,7 @@ def signed(document: Mapping[str, Any]) -> bytes:
 
 
 def rotated(new: str, previous: str) -> bytes:
-    """Return the bytes that an old key signs to name a new one. `previous` is the hash of the previous head."""
+    """Return the bytes that an old key signs to endorse a new one. `previous` is the hash of the previous head."""
     return ROTATED + f"{new} {previous}".encode()
 
 
@@ -122,7 +123,7 @@ def check_heads(heads: Sequence[Mapping[str, Any]], trusted: str) -> None:
     1. The first head is signed by the trusted key, or by a key that the trusted one has signed; each later key is
        signed by the one before.
     2. `number` and `previous` connect the heads without a gap.
-    3. No slot has fewer facts than before, and with equally many it has the same root.
+    3. No slot has fewer facts than before, and a slot with the same number has the same root.
     """
     previous: Mapping[str, Any] | None = None
     key = trusted
@@ -174,7 +175,7 @@ def facts_of(folder: Path, expected: str) -> Iterator[tuple[dict[str, str], byte
 
 
 class Streams:
-    """The links of an export by stream and version, and by slot and ordinal, and the chains that its facts state."""
+    """Collects an export's links, by stream and by slot, and the chain values that its facts state."""
 
     def __init__(self) -> None:
         self.versions: dict[str, dict[int, bytes]] = {}
@@ -213,7 +214,7 @@ class Streams:
             first_gap = next(n for n in range(len(links) + 1) if n not in links)
             refuse_if(first_gap < len(links) and whole, f"version {first_gap} of {stream} is missing")
 
-            # `chain` is None after a gap, until a fact states it. An erased fact has a link, but states no chain.
+            # `chain` is None after a gap, until a fact states it again. Erased facts have a link but no stated chain.
             chain: str | None = None
             previous_version = -1
             for version in sorted(links):
@@ -308,7 +309,7 @@ def describe_remainder(remainder: Mapping[str, Any]) -> str:
 
 
 def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
-    """Describe the searched and the unsearched places of a receipt. Raises Refused if the search found remains."""
+    """Describe which places a receipt searched. Raises Refused if erased data was found in any of them."""
     refuse_if("log" not in receipt["left"], "the log itself was not searched")
     remaining_counts = {place: count for place, count in receipt["left"].items() if count}
     reasons = "".join(f"; {describe_remainder(remainder)}" for remainder in receipt.get("remains", ()))
@@ -362,8 +363,6 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
 
 
 class _Links(NamedTuple):
-    """The links of a receipt's stream, and those of its slot."""
-
     by_version: list[bytes]
     by_ordinal: list[bytes]
 
@@ -406,7 +405,7 @@ def _check_erasure(fact: Mapping[str, Any], receipt: Mapping[str, Any], links: _
 
 
 def _check_coverage(receipt: Mapping[str, Any], erasures: Sequence[_Erasure]) -> str:
-    """Describe what is erased: the receipt's entry, or else all of its stream but the erasures. Raises Refused."""
+    """Check that everything the receipt covers was erased, and describe it. Raises Refused."""
     erased = {fact["version"]: fact for erasure in erasures for fact in erasure.erased_facts}
     refuse_if(
         not erased or [erased[version] for version in sorted(erased)] != receipt["erased"],
@@ -506,7 +505,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _check_public_key(text: str) -> str:
-    """Validate a public key argument, raising ArgumentTypeError if it is invalid."""
     try:
         Ed25519PublicKey.from_public_bytes(bytes.fromhex(text))
     except ValueError:

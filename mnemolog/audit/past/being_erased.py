@@ -33,7 +33,7 @@ _OWNER_FIELDS = {"agent", "invoker"}
 _PARENT_FIELDS = {*_OWNER_FIELDS, "ordinal", "space"}
 _GROUP_KIND = "group"
 _NAMING_TYPES = {OwnerErased.TYPE, PersonErasing.TYPE}
-"""Facts that name the person or owner being erased. They are hidden, too."""
+"""Facts of these types name the person being erased, so they are hidden too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,15 +49,14 @@ class HidingReader:
     """A log reader that inspects every page that it returns, and tracks the data that is being erased."""
 
     def __init__(self, log: Facts) -> None:
-        """Wrap a log. Nothing is known until records are read through this object."""
         self._log = log
-        self._next_offsets: dict[int, int] = {}  # by partition, how far this reader has come
+        self._next_offsets: dict[int, int] = {}  # how far each partition has been read
         self.first_ends: dict[int, int] = {}
-        """Each partition's end offset when reading began. A second reading looks for erasures from there."""
+        """Each partition's end offset when reading began. A second pass looks for erasures from there."""
         self._parent_fields: dict[str, Mapping[str, Any]] = {}  # by stream, see `remember_parent`
         # Who hid each (stream, subject). A subject equal to the stream's id hides the whole stream.
         self._entries: dict[tuple[str, str], Attribution] = {}
-        # By tenant, agent and user: the ordinal below which their data is hidden, and who hid it.
+        # For each (tenant, agent, user), the ordinal below which their data is hidden, and who hid it.
         self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
 
     # ---- the port `Facts` --------------------------------------------------------------------------------------------
@@ -129,7 +128,7 @@ class HidingReader:
     def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
         """Return who hid an entry of a stream, or None if it is not hidden.
 
-        `fields` give the entry's owner and ordinal, or its space. A row of the views has these fields.
+        `fields` must contain the entry's owner and ordinal, or its space, as a view row does.
         """
         if attribution := self._entries.get((name, own_id(name))) or self._entries.get((name, entry)):
             return attribution
@@ -148,7 +147,6 @@ class HidingReader:
             self._learn_record(record)
 
     def _learn_record(self, record: FactRecord) -> None:
-        """If a record deletes or erases data, record which entry or owner it hides, and who wrote the record."""
         kind = record.headers.get("ce_type", "")
         if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMING_TYPES):
             return
@@ -196,7 +194,6 @@ class VisibilityFilter:
 
 
 def _extract_fields(fact: Fact) -> Mapping[str, Any]:
-    """Return a fact's payload fields and its ordinal, as `HidingReader.hides` needs them."""
     return dump_given(fact.payload) | {"ordinal": fact.ordinal}
 
 

@@ -25,7 +25,7 @@ _PARENT_KINDS = {"space", "owner"}
 
 
 class NameScan:
-    """Selects the streams that have or may have had the requested names, and all of their possible parents."""
+    """Selects the streams that may have had the requested names, along with their possible parents."""
 
     def __init__(self, question: AuditQuestion, slots: Collection[int], moment: Moment) -> None:
         """Only facts in `slots` are considered."""

@@ -1,7 +1,7 @@
-"""Produce a history of any length in two readings of the log (see `rereading.py`).
+"""Produce a history of any length in two passes over the log (see `rereading.py`).
 
 An entry shows the values that its fact replaced. The outline therefore also records which earlier facts set those
-values, and the second reading fetches them together with the entry's own fact.
+values, and the second pass fetches them together with the entry's own fact.
 """
 
 from __future__ import annotations
@@ -61,21 +61,20 @@ class _Item:
 
 @dataclass(slots=True)
 class _Outline:
-    """The entries of a history in their order, and what the first reading has learned about erasures."""
+    """The ordered entries of a history, and the erasures found in the first pass."""
 
     question: AuditQuestion
     hiding: HidingReader
     items: list[_Item] = field(default_factory=list)
     tombstones: set[str] = field(default_factory=set)
     erased_since: dict[tuple[str, int], HistoryEntry] = field(default_factory=dict)
-    """By stream and version, the entries of the facts that were erased after the first reading began."""
+    """The entries of the facts that were erased after the first pass began, by stream and version."""
 
     def add_erasure(self, fact: Fact) -> None:
-        """Record an erasure that the second reading has found."""
         self.erased_since |= {(entry.stream, entry.version): entry for entry in list_erased_entries(fact)}
 
     def make_entries(self, items: Sequence[_Item], records: Iterable[FactRecord]) -> list[HistoryEntry]:
-        """Return the entries of these items, given the facts that they need. Raises Unavailable if one is missing."""
+        """Build the entries for these items from their facts. Raises Unavailable if a fact is missing."""
         stored = (record for record in records if record.key not in self.tombstones)
         by_fact = {(entry.stream, entry.version): entry for entry in history(stored, self.hiding)}
 
@@ -94,7 +93,7 @@ class History:
     """A history whose entries are read on demand. `unknown_streams` counts the streams whose owner was erased."""
 
     def __init__(self, open_log: OpenFacts, outline: _Outline, records: Iterable[FactRecord] | None) -> None:
-        """`records` are all facts of a short history, which needs no second reading."""
+        """If the history is short, `records` holds all its facts, and no second pass is needed."""
         self._open_log = open_log
         self._outline = outline
         self._entries = None if records is None else outline.make_entries(outline.items, records)
@@ -127,7 +126,7 @@ async def outline_history(
     scope: HistoryScope,
     on_progress: OnProgress = ignore_progress,
 ) -> History:
-    """Do the first reading of a history from `log`. The second reading will use `open_log`."""
+    """Make the first pass over a history using `log`. The second pass will call `open_log`."""
     hiding = HidingReader(log)
     builder = _OutlineBuilder(scope, _Outline(scope.question, hiding))
     for partition in partitions:
@@ -143,8 +142,6 @@ async def outline_history(
 
 
 class _OutlineBuilder:
-    """Builds an outline from records in the log's order."""
-
     def __init__(self, scope: HistoryScope, outline: _Outline) -> None:
         self._scope = scope
         self._outline = outline
@@ -156,13 +153,15 @@ class _OutlineBuilder:
         self._erased: dict[tuple[str, int], _Item] = {}
         self._first_facts: dict[tuple[str, str], Location] = {}  # by stream and entity
         self._setters: dict[tuple[str, str], dict[str, Location]] = {}
-        """For each entity with several facts, the last fact after the first that set each top-level field."""
+        """For each entity that was updated, the last update that set each top-level field."""
         self._owners: dict[str, tuple[str, bool]] = {}
-        """For a query about an owner: by key of each fact that names an owner, its stream and whether it is theirs."""
+        """For owner queries, the facts that name an owner.
+
+        Each key maps to its stream and whether the owner matches.
+        """
         self._streams_with_erasures: set[str] = set()
 
     def take(self, partition: int, record: FactRecord) -> None:
-        """Add the entries of a fact, or apply a tombstone."""
         if record.value is None:
             if record.key.rpartition("@")[0] in self._streams:
                 self._outline.tombstones.add(record.key)
@@ -223,7 +222,7 @@ class _OutlineBuilder:
         return isinstance(fact.payload, Erased) and bool(fact.payload.took)
 
     def _find_earlier(self, record: FactRecord, item: _Item) -> tuple[Location, ...]:
-        """Return the facts that set the values which this fact replaces. An entity's first fact needs no decoding."""
+        """Locate the earlier facts whose values this fact replaces. An entity's first fact has none."""
         entity = item.stream, record.headers["ce_subject"]
         if entity[1] != _CREDENTIALS_SUBJECT and entity not in self._first_facts:
             self._first_facts[entity] = item.location

@@ -1,9 +1,8 @@
 """Reread facts in small batches, so that a long answer never has to fit in memory.
 
-The first reading of the log makes an *outline*: the order of the answer, and the location of each fact that it needs.
-The second reading fetches those facts while the answer is being sent, which may take as long as the client likes.
-Data may be erased in the meantime, so every batch is checked against the records that were appended since the first
-reading began.
+The first pass over the log builds an *outline*, which records the order of the answer and the location of each fact.
+The second pass fetches those facts while the answer is being sent, which can take as long as the client likes. Data may
+be erased in the meantime, so every batch is checked against the records appended since the first pass began.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ def split_batches(
 
 
 def make_missing_fact_error() -> Unavailable:
-    """Return the error for a fact that has disappeared between the two readings without an erasure."""
+    """Return the error for a fact that has disappeared between the two passes without an erasure."""
     return Unavailable("a fact disappeared from the log while it was being read; try again")
 
 
@@ -84,7 +83,7 @@ class Rereader:
         on_erasure: Callable[[Fact], None] = lambda _: None,
         on_new_fact: Callable[[FactRecord], None] = lambda _: None,
     ) -> None:
-        """`hiding` is the reader of the first reading, and is kept up to date. The callbacks get the new facts."""
+        """`hiding` is the reader from the first pass, and is kept up to date. New facts are passed to the callbacks."""
         self._log = log
         self._hiding = hiding
         self._streams = streams
@@ -111,7 +110,7 @@ class Rereader:
         return records
 
     async def catch_up(self, partition: int) -> None:
-        """Read the records that were appended to a partition since the last call, or since the first reading began."""
+        """Read the records that were appended to a partition since the last call, or since the first pass began."""
         async for page in pages(self._log, partition, self._next_offsets[partition]):
             self._next_offsets[partition] = page[-1].offset + 1
             for record in filter(self._is_relevant, page):

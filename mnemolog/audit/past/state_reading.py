@@ -24,7 +24,7 @@ class StateReading:
     """A context manager that reads whole rows. A row that was erased in the meantime is added to `state.lost`."""
 
     def __init__(self, open_log: OpenFacts, project: Project, state: PastState) -> None:
-        """`state` is the result of the first reading."""
+        """`state` is the result of the first pass."""
         self.state = state
         self._open_log = open_log
         self._project = project
@@ -77,7 +77,6 @@ class StateReading:
 
 
 def _name_row(erasure: Fact, subject: str) -> str:
-    """Return the key of the row for a subject in an erasure's stream."""
     if subject.startswith("message/"):
         return f"{erasure.tenant}/{subject}"
     return f"{erasure.stream}/{subject}" if subject.startswith("event/") else erasure.stream

@@ -23,7 +23,7 @@ MAX_MIB = 64
 MAX_ERASED_MIB = 256
 """Erasures are not part of the answer, but a replay still reads them, so this separate limit bounds the work."""
 _UNCOMPACTED_FACTOR = 4
-"""How far to read past the limits. Until Kafka compacts an erased fact, only a later record shows that it is erased."""
+"""How far to read past the limits, because Kafka may still hold erased facts that only a later record reveals."""
 _ADVICE = "the limit of one call; use `mnemolog audit replay --user USER --json` instead"
 _CACHE_BYTES = 4 << 20
 _HEADER_BYTES = 2_000
@@ -42,7 +42,7 @@ def check_size(fact_count: int, byte_count: int = 0) -> None:
 
 
 class _ReplaySize:
-    """Measures a user's stored facts, and separately the erasures and the facts that they have erased."""
+    """Measures a user's facts, counting erased data separately from stored data."""
 
     def __init__(self) -> None:
         self._sizes: dict[int, dict[int, int]] = defaultdict(dict)  # by slot and ordinal
@@ -70,7 +70,6 @@ class _ReplaySize:
             raise ReplayTooLarge(message)
 
     def check(self) -> None:
-        """Raise ReplayTooLarge if the facts that are not erased exceed a limit."""
         check_size(self._stored_count, self._stored_bytes)
 
 

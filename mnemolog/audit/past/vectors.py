@@ -84,5 +84,4 @@ class PastVectors:
 
 
 def _compute_similarity(left: Sequence[float], right: Sequence[float]) -> float:
-    """Return the cosine of two unit vectors, clamped to 0..1."""
     return min(1.0, max(0.0, sum(float(a) * float(b) for a, b in zip(left, right, strict=True))))

@@ -60,8 +60,6 @@ def name_thing(stream: str, subject: str) -> str:
 
 
 class _Value(NamedTuple):
-    """A record that still has its content."""
-
     partition: int
     key: str
     stream: str
@@ -96,8 +94,8 @@ class _Coverage:
 async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint) -> None:
     """Scan the log, and complete `footprint` in place.
 
-    It must have the erasure's `slots`, its listed `things`, and the `time` of its closing fact. The scan adds the
-    `values`, the `surviving_commands` and further `things`, and moves `time` and `offset` to the erasure's real end.
+    The caller must set `slots`, the listed `things`, and the `time` of the closing fact. The scan fills in `values` and
+    `surviving_commands`, adds further `things`, and advances `time` and `offset` to the real end of the erasure.
     """
     values: list[_Value] = []
     erasures: list[Fact] = []
@@ -109,12 +107,12 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
     coverage = _Coverage(footprint, erasures)
     erased_facts = _list_erased_facts(erasures)
 
-    # The eraser continues after the closing fact, so the erasure ends with the last fact that it covers.
+    # The eraser keeps working after the closing fact, so extend the time to the last covered erasure.
     for erased in erased_facts:
         if coverage.includes(erased.erased_by.stream, erased.subject):
             footprint.time = max(footprint.time, erased.erased_by.time)
 
-    # Whatever was erased until then may belong to it (rule 3).
+    # Anything erased by then may be part of this erasure (rule 3).
     erased_keys = set()
     for subject, version, erased_by in erased_facts:
         if erased_by.time <= footprint.time:
@@ -129,7 +127,6 @@ async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint
 
 
 async def _read_partition(log: Facts, partition: int, footprint: Footprint) -> tuple[list[_Value], list[Fact]]:
-    """Return the content values in the footprint's slots, and separately the facts that record erasures."""
     values = []
     erasures = []
     async for page in pages(log, partition):

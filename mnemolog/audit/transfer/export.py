@@ -1,4 +1,4 @@
-"""Exports: the facts of a log as JSON Lines, byte for byte, with a manifest (docs/privacy/audit.md).
+"""Export a log's facts as JSON Lines, byte for byte, with a manifest (docs/privacy/audit.md).
 
 1. `facts.jsonl` has one line for each fact: `{"headers": {…}, "value": "…"}`, where the value is exactly the text that
    its link covers. Erased facts are left out, even if the log has not been compacted yet. A filtered export also leaves
@@ -67,7 +67,7 @@ Chosen = Callable[[FactRecord], bool]
 
 @dataclass(slots=True)
 class ExportManifest:
-    """The manifest of an export. `chosen` are the filters: an export without any is complete and can be imported."""
+    """The manifest of an export. `chosen` lists its filters. Only an unfiltered export can be imported."""
 
     created: str
     chosen: dict[str, str]
@@ -156,7 +156,7 @@ def open_fact_writer(file: Path, manifest: ExportManifest) -> Iterator[Callable[
 
 
 async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: ExportManifest, predicate: Chosen) -> bool:
-    """Write the wanted facts and fill in the manifest. Return False if any was erased since `extent` was computed."""
+    """Write the wanted facts and fill in the manifest. Return False if any were erased since the log was checked."""
     fact_count = 0
     with open_fact_writer(file, manifest) as write_fact:
         async for record in merge_partitions(

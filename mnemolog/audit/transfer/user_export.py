@@ -1,8 +1,8 @@
-"""The export of one user's facts, in the format of any partial export.
+"""Export one user's facts, in the same format as any other partial export.
 
-Other exports check the whole log first, for which they keep something of every erased fact in memory. This one checks
-only the hash chains of the user's streams, and keeps only the locations of the user's facts, which it then reads again
-in batches (see `past/rereading.py`).
+Other exports verify the whole log first, which uses memory for every erased fact. This one only verifies the hash
+chains of the user's streams. It keeps just the locations of their facts, and then rereads them in batches (see
+`past/rereading.py`).
 """
 
 from __future__ import annotations

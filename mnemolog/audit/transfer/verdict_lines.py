@@ -1,7 +1,7 @@
-"""List entries for verdicts, so that a request to forget survives a restore.
+"""Record verdicts in the list of erasures, so that a request to forget survives a restore.
 
-A backup may have the statement, but not the later request. The list has no texts, so it cannot bring the request back.
-A restore instead does what erasing it would have done: it records the verdicts, and retires the memories.
+A backup may contain a statement but not the later request to forget it. The list has no texts, so it cannot bring the
+request back. Instead, a restore records the verdicts and retires the memories, just as erasing the request would have.
 
 A *verdict* marks a message as "forgotten", "outdated" or "closed" to learning. A *retraction* is the memory that is
 learned from a request such as "forget my address". `domain/aggregates/verdicts.py` has the rules.
@@ -49,7 +49,7 @@ def may_bear_verdict(record: FactRecord) -> bool:
 
 
 def list_verdicts(histories: Iterable[Sequence[Fact]]) -> Iterator[VerdictLine]:
-    """Yield a partition's verdict lines from the histories of retired, withdrawn or `may_bear_verdict` entities."""
+    """Yield a partition's verdict lines. `histories` must cover retired, withdrawn and `may_bear_verdict` entities."""
     by_tenant: dict[str, dict[str, Sequence[Fact]]] = defaultdict(dict)
     for facts in histories:
         by_tenant[facts[0].tenant][facts[0].subject] = facts
@@ -104,7 +104,10 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
 
 
 def _map_superseded(states: verdicts.Family) -> dict[str, list[str]]:
-    """Return, by cited message, the memories whose last successor was removed. A backup may lack that successor."""
+    """Find the replaced memories whose last successor was removed, by cited message.
+
+    A backup may lack that successor.
+    """
     superseded = defaultdict(list)
     for identifier, state in states.items():
         latest = states[verdicts.follow_successors(identifier, states)[-1]]
@@ -157,10 +160,10 @@ class VerdictPlanner:
 
 
 def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) -> Command | None:
-    """Return the command that repeats a message's last reading with the verdicts that it lacks, if it lacks any."""
+    """Return a command that adds a message's missing verdicts, or None if none are missing."""
     added = facts[0].payload
     recorded = _fold_verdicts(facts)
-    # Ids sort by time, and a later request may stand for one that was undone.
+    # Ids sort by time, so this lets a later request supersede one that was undone.
     missing: dict[str, Any] = {name: by for name, by in listed.items() if by > recorded.get(name, "")}
     if not missing or not isinstance(added, MessageAdded):
         return None

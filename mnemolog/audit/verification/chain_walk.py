@@ -48,7 +48,7 @@ _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 class _Stream:
     """A stream's hash chain, up to its first missing version.
 
-    `waiting` has the link and the stated chain of each later version; `took` has the links of erased versions.
+    `waiting` holds the link and stated chain of each later version, and `took` holds the links of erased versions.
     """
 
     chain: bytes
@@ -61,23 +61,20 @@ class _Stream:
 
 @dataclass(slots=True)
 class _Slot:
-    """The tree of a slot up to its first missing ordinal. `waiting` are the links of later ones."""
+    """A slot's Merkle tree, up to its first missing ordinal. `waiting` holds the links of later ordinals."""
 
     tree: Tree = field(default_factory=Tree)
     waiting: dict[int, bytes] = field(default_factory=dict)
     last: int = -1
     """The ordinal of the last fact that was read."""
     roots: dict[int, bytes] = field(default_factory=dict)
-    """The tree's root at each size that a signed head has."""
+    """The tree's root at each size that appears in a signed head."""
     holes: list[tuple[int, int]] = field(default_factory=list)
     """Maps each erased fact's ordinal to the ordinal of its `Erased` fact."""
 
 
 class ChainCheck:
-    """Checks the hash chains of one partition.
-
-    `heads` gives, for each slot, the sizes at which `root` will be called.
-    """
+    """Checks the hash chains of one partition."""
 
     def __init__(
         self,
@@ -127,11 +124,11 @@ class ChainCheck:
                     self._differences.wrong(f"the record {record.key} at offset {record.offset} is not a mnemolog fact")
 
     def holes(self) -> dict[int, list[tuple[int, int]]]:
-        """Return, by slot, the ordinal of each erased fact with the ordinal of the `Erased` that erased it."""
+        """Return each slot's holes, as pairs of an erased fact's ordinal and its erasure's ordinal."""
         return {slot: sorted(slot_state.holes) for slot, slot_state in self._slots.items() if slot_state.holes}
 
     def heads(self) -> dict[int, tuple[int, bytes]]:
-        """Return, by slot, the number of facts and the root, up to the first missing fact."""
+        """Return each slot's fact count and Merkle root, up to its first missing fact."""
         return {
             slot: (slot_state.tree.size, slot_state.tree.root()) for slot, slot_state in sorted(self._slots.items())
         }
@@ -151,7 +148,7 @@ class ChainCheck:
         return stream_state.next, stream_state.chain
 
     def find_gaps(self) -> set[tuple[int, int]]:
-        """Return (slot, ordinal) of each slot's first missing fact: later ones exist, or a signed head counts more."""
+        """Return the slot and ordinal of each first missing fact, as revealed by later facts or a signed head."""
         sizes = {slot: slot_state.tree.size for slot, slot_state in self._slots.items()}
         incomplete_slots = {slot for slot, slot_state in self._slots.items() if slot_state.waiting}
         incomplete_slots |= {slot for slot, head_sizes in self._heads.items() if sizes.get(slot, 0) < max(head_sizes)}
@@ -179,7 +176,6 @@ class ChainCheck:
     # ---- one record --------------------------------------------------------------------------------------------------
 
     def _check_control(self, record: FactRecord) -> None:
-        """Advance `position` to a control record's position."""
         position = Position.parse(record.headers["position"])
         if position > self.position:
             self.position, self.last = position, record.headers["command"]
@@ -187,7 +183,7 @@ class ChainCheck:
     def _check_fact(self, record: FactRecord, value: bytes) -> None:
         """Check a fact's headers and order, and add its link to its stream's chain and its slot's tree.
 
-        Mismatches are recorded as differences. Raises KeyError, ValueError or TypeError if the record is no fact.
+        Mismatches are recorded as differences. Raises KeyError, ValueError or TypeError if the record is not a fact.
         """
         headers = record.headers
         sealed = _get_sealed_headers(headers)
@@ -264,7 +260,7 @@ class ChainCheck:
                 self._catch_up(name, stream)
 
     def _catch_up(self, name: str, stream: _Stream) -> None:
-        """Continue the chain over versions that were waiting, and over holes that an erasure explains."""
+        """Extend the chain with any buffered versions, and across gaps that an erasure explains."""
         while True:
             if (waiting := stream.waiting.pop(stream.next, None)) is not None:
                 self._add_link(name, stream, *waiting)
@@ -300,7 +296,7 @@ class ChainCheck:
             next_link = slot_state.waiting.pop(slot_state.tree.size, None) if slot_state.waiting else None
 
     def _add_erased_links(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
-        """Add the links that an `Erased` keeps of the facts that it erased."""
+        """Add the links that an `Erased` fact preserves for the facts that it erased."""
         stream = self._streams[name]
         slot_state = self._slots[slot]
         for erased_fact in canonical_json.reread(value)["body"]["took"]:
@@ -310,7 +306,7 @@ class ChainCheck:
             self.erased.add(fact_key(name, version))
             slot_state.holes.append((erased_ordinal, ordinal))
 
-            # Until compaction, the log still has the erased fact, whose link was then added already.
+            # Before compaction the erased fact is still in the log, so its link may already have been added.
             if version >= stream.next and version not in stream.waiting:
                 stream.took[version] = link
             if erased_ordinal >= slot_state.tree.size and erased_ordinal not in slot_state.waiting:
@@ -327,7 +323,7 @@ async def continue_check(log: Facts, walk: ChainCheck, on_progress: OnProgress =
 
 @dataclass(frozen=True, slots=True)
 class LogExtent:
-    """A verified log's extent: each partition's end and positions, the slots' heads, and the erased facts' keys."""
+    """A summary of a verified log, including where each partition ends and which facts are erased."""
 
     ends: Sequence[int]
     positions: Sequence[Position]
@@ -371,7 +367,7 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
 
 
 def _find_gaps(first: int, present_numbers: list[int]) -> Iterator[tuple[int, int]]:
-    """Yield the inclusive ranges missing from sorted numbers: from 0 on, [2, 3, 5] lacks (0, 1) and (4, 4)."""
+    """Yield the inclusive ranges missing from sorted numbers. Starting at 0, [2, 3, 5] gives (0, 1) and (4, 4)."""
     for number in present_numbers:
         if number > first:
             yield first, number - 1
@@ -379,7 +375,6 @@ def _find_gaps(first: int, present_numbers: list[int]) -> Iterator[tuple[int, in
 
 
 def _describe_missing(noun: str, gaps: Iterator[tuple[int, int]]) -> str:
-    """Return a sentence with the count and the numbers of the missing facts."""
     ranges = list(gaps)
     count = sum(last - first + 1 for first, last in ranges)
     listing = ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)

@@ -26,12 +26,10 @@ _EQUAL_COSINE = 0.999
 """Vectors with at least this cosine differ only by rounding."""
 _BATCH_TEXTS = 64
 _MOST_CLOSE_VECTORS = 2_048
-"""The batch size for comparing close vectors with each other. Only an index from another processor has more."""
+"""How many close vectors to compare with each other at once. Only an index built on another processor has more."""
 
 
 class _CloseVector(NamedTuple):
-    """A stored vector that is close to its text's embedding, and that embedding in both precisions."""
-
     id: str
     stored: _Matrix
     expected: _Matrix
@@ -41,7 +39,7 @@ class EmbeddingCheck:
     """Finds points whose vector does not match the embedding of their text."""
 
     def __init__(self, embed: EmbedTexts, embed_in_other_precision: EmbedTexts | None = None) -> None:
-        """The second function is for models with two precisions. It is only called for close but unequal vectors."""
+        """Only models with two precisions need the second function. It is called for close but unequal vectors."""
         self._embed = embed
         self._embed_in_other_precision = embed_in_other_precision
         self._batch: list[tuple[StoredPoint, str]] = []

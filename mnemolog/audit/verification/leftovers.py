@@ -43,7 +43,7 @@ class LeftoverCheck:
         """Maps each erasure's id to its owner's hash and, if specified, the ordinal below which it erases."""
         self._whole_space_command = ""  # the id of the last command that may erase a space with its sessions
         self._finished: dict[bytes, tuple[float, str]] = {}
-        """By the hash of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
+        """For each owner or space hash, the ordinal below which nothing may remain, and the closing fact's stream."""
 
     def record_command(self, record: CommandRecord) -> None:
         """Record a command if it erases an owner or a whole space. Call this before `record_fact` for its facts."""
@@ -56,7 +56,7 @@ class LeftoverCheck:
                     hashed = hash_owner(self._state, envelope.tenant, owner.agent, owner.invoker)
                     identifier = make_id(0, envelope.slot, envelope.secret, 0)
                     self._begun.setdefault(identifier[_TIMELESS], (hashed, bounds[0].below if bounds else math.inf))
-                # A range of the kind `space`, as in older logs, leaves the sessions on purpose.
+                # Older logs also have ranges of the kind `space`, which deliberately leave the sessions.
                 case ranges.Erase() | ranges.EraseRange(target=ranges.EraseTarget(kind="contents")):
                     self._whole_space_command = envelope.id
                 case _:
@@ -82,7 +82,7 @@ class LeftoverCheck:
         self._finished[hashed] = max(self._finished.get(hashed, (0, "")), (below, closing.stream))
 
     def describe_leftovers(self) -> Iterator[str]:
-        """Yield a sentence for each finished erasure that has left data which no later erasure covers."""
+        """Describe each finished erasure that left data behind, unless a later erasure covers that data."""
         for hashed, (below, stream) in self._finished.items():
             rows = [row for row in ranges.inventory(self._state, Rules(), hashed, _COUNTED) if row.ordinal < below]
             if rows and not ranges.is_erased(self._state, hashed, rows[-1].ordinal):

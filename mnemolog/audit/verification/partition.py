@@ -33,7 +33,7 @@ class SlotHead:
 
 @dataclass(slots=True)
 class PartitionReport:
-    """The result for one partition. `heads` are, by slot, the number of facts and the root as hex.
+    """The result for one partition. `heads` maps each slot to its fact count and its root in hex.
 
     `strays` are the offsets of records that are not facts.
     """
@@ -63,7 +63,7 @@ class ParallelVerifier(Protocol):
         ...
 
     async def rederive_facts(self, partition: int, to: ChainSummary) -> Sequence[tuple[DerivationCounts, Differences]]:
-        """Decide the commands of a partition again in several shares, each as `rederive_facts` does."""
+        """Decide a partition's commands again, split across several processes that each run `rederive_facts`."""
         ...
 
 
@@ -71,9 +71,9 @@ class ParallelVerifier(Protocol):
 class Check:
     """The inputs of a verification.
 
-    `state` returns an empty state. `views` are not compared if they are None. With `apart`, other processes check the
-    chains and decide the commands again, while this one folds and compares the views. `lag_seconds` is how
-    long to wait for views that are behind.
+    `state` creates an empty state. If `views` is None, the views are not compared. If `apart` is set, other processes
+    check the chains and decide the commands again, while this one folds and compares the views. `lag_seconds` is how
+    long to wait for lagging views.
     """
 
     partitions: int

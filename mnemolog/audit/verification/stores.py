@@ -41,7 +41,7 @@ class FoldedViews:
         """Each row's index and score, by row key and index family."""
         self.dropped: MutableMapping[str, int] = mapping()
         """The offset of the fact that dropped each row, by row key."""
-        self.offset = 0  # of the next record to fold
+        self.offset = 0  # the offset of the next record
 
     def take(self, fact: Fact) -> None:
         """Fold one fact."""

@@ -68,7 +68,7 @@ def memories(folded: FoldedViews) -> Memories:
         if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
             messages[row["id"]] = Scope(key.rpartition("/message/")[0], row["agent"], row["invoker"])
         elif "/memory/" in key and "text_version" in (row := folded.rows[key]):
-            # A memory's score in the family "changed" is a fact's offset.
+            # In the "changed" index family, a memory's score is the offset of its last change.
             place = folded.places.get(key, {}).get("changed")
             if place is not None:
                 _index, offset = place
@@ -82,7 +82,7 @@ def memories(folded: FoldedViews) -> Memories:
 
 
 async def wait_for_index(vectors: StoredVectors, memories: Mapping[int, Memories], seconds: float) -> None:
-    """Wait up to `seconds` for the index to pass the last change of a memory or removal of a message in the fold."""
+    """Wait up to `seconds` for the index to catch up with the last change in the fold."""
     last_offsets = {
         partition: max(chain((memory.offset for memory in folded.wanted.values()), folded.gone.values()), default=-1)
         for partition, folded in memories.items()
@@ -110,7 +110,7 @@ async def compare_vectors(
     for partition_memories in memories.values():
         expected.update(partition_memories.wanted)
 
-    # Each point takes its memory out of `expected`, which leaves the memories without a vector.
+    # Each point removes its memory from `expected`, so only memories without a vector remain.
     compared = 0
     wrong = SpillingDict[str]()
     async for point in vectors.points():
