@@ -1,4 +1,4 @@
-"""Count the points of erased memories and messages that a Qdrant server still has, because its workers are behind."""
+"""Count the erased vectors that are still on a Qdrant server because the workers are behind."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ErasedPoints:
         return NotPurged(VECTORS, len(self._erased_at), min(self._erased_at.values(), default=None))
 
     async def _read_removals(self, partition: int) -> None:
-        """Add to `_erased_at` the removals that neither the index nor an earlier check has seen."""
+        """Record the removals that neither the index nor an earlier check has seen."""
         offset = max(self._offsets[partition], await self._index.checkpoint(partition) or 0)
         end = await self._log.end(partition)
         for _ in range(_PAGES_AT_ONCE):

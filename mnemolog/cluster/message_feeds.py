@@ -35,7 +35,7 @@ async def open_log(settings: Settings) -> AsyncIterator[Log]:
 
 
 class MessageFeeds:
-    """The feeds of a worker. With `MNEMOLOG_QDRANT_MESSAGES=searched`, none starts."""
+    """Runs a worker's message feeds. None are started if `MNEMOLOG_QDRANT_MESSAGES=searched`."""
 
     def __init__(self, settings: Settings, log: Log, index: LazyIndex, embedder: BatchEmbedder) -> None:
         self._settings = settings
@@ -48,9 +48,10 @@ class MessageFeeds:
         self._trouble = ""  # the last error, so that it is logged once
 
     async def prepare(self) -> bool:
-        """Set the feeds' starting point in an earlier release's collection, and return whether they can start.
+        """Prepare the feeds, and return whether they can start.
 
-        A failure is only logged, as erasures must not wait for this.
+        In an earlier release's collection, this sets their starting point. A failure is only logged, as erasures must
+        not wait for this.
         """
         if self._is_prepared or not self._index.ready or not self._settings.embeds_all_messages():
             return self._is_prepared
@@ -66,7 +67,7 @@ class MessageFeeds:
         return self._is_prepared
 
     async def run(self, condition: PartitionHealth) -> None:
-        """Embed a partition's messages until cancelled. `condition` tells how far its indexer is."""
+        """Embed a partition's messages until cancelled. `condition` reports its indexer's progress."""
         if not self._settings.embeds_all_messages():
             await asyncio.Future()  # Wait until cancelled: returning would end the partition's indexer, too.
         while not await self.prepare():  # noqa: ASYNC110 -- there is no event to wait for
@@ -84,7 +85,7 @@ class MessageFeeds:
                 del self._feeds[partition]
 
     def serve_searchers(self, indexer: MessageIndexer, partition: int, records: Sequence[FactRecord]) -> None:
-        """Prioritise new messages from users who search, using the feed if it is keeping up or else `indexer`."""
+        """Prioritise new messages from users who search. If the feed is behind, `indexer` embeds them instead."""
         feed = self._feeds.get(partition)
         if feed is None or feed.count_backlog() > BATCH_MESSAGES:
             indexer.follow(partition, records)
