@@ -84,7 +84,7 @@ async def only_tenant(queries: StoreQueries, default: str) -> str:
 
 
 def print_link(folder: Path, url: str, queries: StoreQueries, default: str) -> None:
-    """Print a link for the only tenant, or the reason why there is none."""
+    """Print a console link if there is only one tenant, or else explain why there is no link."""
     try:
         link = Links(folder).link(url, asyncio.run(only_tenant(queries, default)))
         text = f"This link opens the console once, within ten minutes (`mnemolog console` makes another):\n\n  {link}\n"

@@ -1,4 +1,4 @@
-"""A lingering holder outlives the program that started it, so that the next program need not load the service.
+"""Manage a lingering holder, which keeps a folder open after its program exits so that the next one starts faster.
 
 No program depends on it, so it exits whenever a process needs exclusive access to the folder. That process signals this
 by holding the handover lock, which works across versions.
@@ -16,7 +16,7 @@ from mnemolog.files import FileLock
 HANDOVER_LOCK = "handover.lock"
 """A starting server holds this lock, so that no guest takes the folder first."""
 LINGERING = "a lingering holder"
-"""A lingering holder's name in the label of the sequencing lock."""
+"""The name that a lingering holder writes into the sequencing lock's label."""
 _LOOK_SECONDS = 0.2
 _POLL_SECONDS = 0.05
 _TIMEOUT_SECONDS = 60.0
@@ -29,7 +29,7 @@ def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
     with suppress(OSError):
         while not is_unused():
             is_locked = handover.is_locked()
-            if is_locked and was_locked:  # on Windows, a single hit may be a guest that is probing the lock, too
+            if is_locked and was_locked:  # On Windows, a single hit may just be a guest probing the lock.
                 return
             was_locked = is_locked
             time.sleep(_LOOK_SECONDS)
@@ -38,7 +38,8 @@ def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
 def dismiss_lingering(sequencing: FileLock, acquire: Callable[[], bool] | None = None) -> bool:
     """Stop a lingering holder, and return whether its lock was freed. Raises OSError.
 
-    `acquire` takes that lock before a guest can start the next holder. The timeout is one minute.
+    If `acquire` is given, it is used to take the lock before a guest can start another holder. The timeout is one
+    minute.
     """
     handover = FileLock(sequencing.path.with_name(HANDOVER_LOCK))
     deadline = time.monotonic() + _TIMEOUT_SECONDS

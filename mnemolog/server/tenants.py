@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from mnemolog.server.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
-"""The initial tenant of a folder created by a server, and of one created by a program."""
+"""The initial tenant names for folders created by a server and by a program, respectively."""
 DEMO_PREFIX = "mnemolog-demo-"
 """The name prefix of the tenants that `mnemolog demo` creates and erases."""
 _CHOICE_FILE = "tenant.sha256"
@@ -26,7 +26,7 @@ def list_tenants(folder: FolderFiles) -> list[str]:
         with folder.translate_errors(), closing(folder.connection()) as database:
             after = ""
             while stream := database.execute(_NEXT_STREAM, [after]).fetchone()[0]:
-                # "0" follows "/", so a prefix with it skips all streams under that prefix.
+                # "0" sorts directly after "/", so appending it skips all streams under a prefix.
                 tenant = stream.partition("/")[0]
                 if stream.startswith(f"{tenant}/person/"):
                     after = f"{tenant}/person0"
@@ -37,9 +37,10 @@ def list_tenants(folder: FolderFiles) -> list[str]:
 
 
 def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
-    """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
+    """Choose a folder's tenant.
 
-    The choice is saved and takes precedence, so that a program's memories do not vanish when a tenant is added.
+    This is its only tenant if there is one, `first` if there are none, and otherwise `local`. The choice is saved and
+    takes precedence, so that a program's memories do not vanish when a tenant is added.
     """
     tenants = list_tenants(folder)
     choice_file = folder.path / _CHOICE_FILE

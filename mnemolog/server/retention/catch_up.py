@@ -23,7 +23,7 @@ class CatchUp:
         self._is_finished = False
 
     def watch(self, propose: Propose) -> Propose:
-        """Wrap the worker's `propose`, whose first call shows that something was due."""
+        """Wrap the worker's `propose` to detect whether anything was due."""
 
         async def record_and_propose(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
             self._has_backlog = True

@@ -22,7 +22,7 @@ from mnemolog.workers.retention.timers import TimerPlan
 async def count_plan(
     plan: TimerPlan, store: Store, holds: Holds, as_of: int, tenant: str | None
 ) -> tuple[SweptCounts, SweptCounts]:
-    """Count the commands that would be accepted after a sweep at `as_of` (µs), and those that holds would block."""
+    """Count the commands that a sweep at `as_of` (µs) would send, split into accepted and blocked by holds."""
     finder = RecordFinder(store)
     holds_by_tenant: dict[str, dict[str, PersonRecords]] = {}
     accepted = Counter[tuple[str, str]]()
