@@ -72,7 +72,6 @@ class PendingCallers:
     """Callers whose commands are logged but have no outcome yet."""
 
     def __init__(self) -> None:
-        """Create an empty registry."""
         self._waiting: dict[str, deque[PendingCommand]] = {}  # by command id
 
     def add(self, commands: Iterable[PendingCommand]) -> None:
@@ -103,7 +102,7 @@ class PendingCallers:
 
 _BATCH_COMMANDS = 500
 _PROPOSALS_ALONE, BESIDE = 50, 3
-"""Proposals per round when idle and when users are writing. Using 15 instead of 3 tripled write latency."""
+"""The proposals per round when idle and while users are writing. Raising the latter to 15 tripled write latency."""
 _WRITING_SECONDS = 1.0
 """How long after a user's last command users still count as writing."""
 # Rule 2: after a round with this many commands, wait for more in pauses of this length.
@@ -114,7 +113,6 @@ class PendingQueue:
     """A multi-producer, single-consumer queue of commands and proposals for the log thread."""
 
     def __init__(self) -> None:
-        """Create an empty queue."""
         self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
         self._proposals: deque[PendingCommand] = deque()
         self._expected_commands = 0  # the size of the last round, if it was large enough for rule 2
@@ -172,6 +170,5 @@ class PendingQueue:
 
 
 def _add_command(batch: list[PendingCommand], command: PendingCommand | None) -> None:
-    """Add a command, ignoring the None used to wake the thread."""
     if command is not None:
         batch.append(command)

@@ -77,7 +77,7 @@ class PageFile:
         return page
 
     def _index_log(self) -> None:
-        """Index the committed WAL frames. Unlike in SQLite, a damaged frame loses only its own page.
+        """Index the committed WAL frames. Unlike SQLite, we only lose one page to a damaged frame.
 
         These byte ranges are used:
 
@@ -214,7 +214,6 @@ class _TreePage:
         self._cells = struct.unpack_from(f">{count}H", self._page, self._header + (8 if self._is_leaf else 12))
 
     def list_children(self) -> list[int]:
-        """Return the child page numbers: one at the start of each cell, then the rightmost from the header."""
         if self._is_leaf:
             return []
         return [struct.unpack_from(">I", self._page, start)[0] for start in (*self._cells, self._header + 8)]

@@ -3,7 +3,7 @@
 1. During the sweep, the holder answers calls in `PROMPT_SOURCES` with the `SWEEPING` status instead of running them.
    `retry_after` is the time left until `WAIT_SECONDS` after the folder was opened.
 2. The caller waits by retrying, so the wait survives a change of holder and never delays the holder's exit.
-3. At its deadline, a program logs a warning and sets `Call.accepts_overdue`, and a hook continues without context.
+3. At its deadline, a program logs a warning and sets `Call.accepts_overdue`. A hook continues without context instead.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ class Call(NamedTuple):
 
 
 class HolderReply(NamedTuple):
-    """The equivalent of an HTTP response, and whether the call may have erased anything."""
+    """The holder's reply, which resembles an HTTP response. `erased` is true if the call may have erased data."""
 
     status: int
     body: bytes = b""
@@ -88,7 +88,7 @@ class HolderReply(NamedTuple):
 class Greeting(NamedTuple):
     """The holder's first message to each guest. `reserved_for` is the pid that asked for exclusive access.
 
-    A CLI command has no `model`. `endpoint` is the embedding endpoint if the `model` is remote.
+    `model` is empty if the holder is a CLI command. `endpoint` is the embedding endpoint of a remote model.
     """
 
     version: str
