@@ -1,4 +1,4 @@
-"""The HTTP interface: one ASGI app for the native routes and for both published client SDKs, unmodified.
+"""The HTTP interface. One ASGI app serves the native routes and both published client SDKs, which work unmodified.
 
 It uses only the use cases and their ports (`mnemolog.service`), never the log or the stores directly.
 """

@@ -26,8 +26,6 @@ _LIMITS = {
 
 
 class _Route(NamedTuple):
-    """A name such as `GET /memories`, with its OpenAPI operation object."""
-
     name: str
     operation: dict[str, Any]
 
@@ -136,7 +134,6 @@ def _render_parameter(parameter: dict[str, Any]) -> str:
 
 
 def _render_field(name: str, schema: Schema, remarks: list[str]) -> str:
-    """Return a table row with a field's name, type, description and constraints."""
     forms = [schema, *_list_alternatives(schema)]
     limits = [text.format(form[keyword]) for form in forms for keyword, text in _LIMITS.items() if keyword in form]
     default = [f"default {json.dumps(schema['default'], ensure_ascii=False)}"] if "default" in schema else []
@@ -191,7 +188,6 @@ def _render_paragraphs(text: str) -> str:
 
 
 def _render_block(block: str) -> str:
-    """Return the HTML for a paragraph or a list of a route's description."""
     if not block.startswith("- "):
         return f"<p>{_render_text(block)}</p>"
 
@@ -200,7 +196,6 @@ def _render_block(block: str) -> str:
 
 
 def _render_text(text: str) -> str:
-    """Escape a text for HTML, and turn spans in backticks into code."""
     return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))
 
 

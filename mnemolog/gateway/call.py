@@ -1,4 +1,4 @@
-"""`Call`, the argument of every handler: the request, its principal, and the use cases.
+"""`Call`, which is passed to every handler and provides the request, its principal and the use cases.
 
 The runtime provides use cases and settings (`Gateway`); the gateway reads no configuration.
 1. A handler returns a response or raises `Problem`. It never builds the body of an error.
@@ -27,10 +27,10 @@ _KEY_BYTES = 32
 class GatewaySettings:
     """Settings of the HTTP interface. `write_wait` and `position_wait` are timeouts in seconds.
 
-    `token_key` signs the tokens of `/oauth/token`. With `no_auth`, every caller is `no_auth_user` of `no_auth_tenant`
-    and has all rights; `no_auth_anywhere` also accepts host names that others could have registered. `metrics_token`
-    gives access to `/metrics`. `max_body` is in bytes. `tenant_rate` is each tenant's rate limit in requests per
-    second, 0 for no limit.
+    `token_key` signs the tokens issued by `/oauth/token`. If `no_auth` is true, every caller acts as `no_auth_user` in
+    `no_auth_tenant`, with all rights. `no_auth_anywhere` also accepts host names that others could have registered.
+    `metrics_token` grants access to `/metrics`. `max_body` is in bytes. `tenant_rate` is each tenant's limit in
+    requests per second, or 0 for no limit.
     """
 
     token_key: bytes = field(repr=False)
@@ -56,14 +56,14 @@ class GatewaySettings:
 
 
 RedeemLink = Callable[[str], str | None]
-"""Returns the tenant of a one-time link's code, or None if the code is invalid, used or expired."""
+"""A function that returns the tenant for a one-time code, or None if the code is invalid, used or expired."""
 RenderMetrics = Callable[[], Awaitable[bytes]]
 """Returns the metrics of the process in Prometheus' text format."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """The dependencies of handlers. `clock` returns µs since 1970, `entropy` the given number of random bytes."""
+    """The dependencies of the handlers. `clock()` returns µs since 1970, and `entropy(n)` returns n random bytes."""
 
     services: Services
     settings: GatewaySettings

@@ -17,7 +17,7 @@ from mnemolog.gateway.responses import Problem, render_error
 from mnemolog.service.errors import Failure
 
 ROUTE = "mnemolog.route"
-"""The key in a request's scope under which the endpoint stores its route's template."""
+"""The request scope key for the route's template."""
 _UNMATCHED = "unmatched"
 _UNTRACED_PATHS = ("/health/", "/metrics")
 """Paths that are polled every few seconds. They are counted, but not traced."""

@@ -48,12 +48,12 @@ def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> S
 
 @cache
 def describe_result(model: type) -> tuple[str, dict[str, Schema]]:
-    """Return the name of a result's schema, and the components that it consists of. A model is named by its title."""
+    """Return the name of a result's schema, and its components. Models are named by their titles."""
     schema = TypeAdapter[Any](model).json_schema(
         ref_template="{model}", schema_generator=_Generator, mode="serialization"
     )
 
-    # pydantic keys nested models by their class names. The model itself joins them under "", and all are renamed.
+    # pydantic keys nested models by class name. Add the top-level model under "", then rename them all by title.
     definitions = schema.pop("$defs", {}) | {"": schema}
     titles = {name: definition.get("title", name) for name, definition in definitions.items()}
     renamed = replace_refs(definitions, lambda name: {"$ref": COMPONENTS + titles[name]})

@@ -149,8 +149,7 @@ def _add_result(model: type, schemas: dict[str, Any]) -> str:
 def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     """Return an operation's responses by status, and add their models to `schemas`.
 
-    Besides its declared errors, an authenticated operation gets those of authentication, rate limits, validation and
-    outages.
+    An authenticated operation also lists the errors for authentication, rate limits, validation and outages.
     """
     success: dict[str, Any] = {"description": _STATUS_DESCRIPTIONS[operation.status]}
     if operation.answer is not None:

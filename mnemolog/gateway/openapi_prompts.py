@@ -15,7 +15,6 @@ def _describe_object(**fields: Schema) -> Schema:
 
 
 def _describe_part(kind: str, value: Schema) -> Schema:
-    """Return the schema of a content part, whose value is under its type's name: `{"type": "text", "text": "Hi"}`."""
     return _describe_object(type={"const": kind}, **{kind: value})
 
 
@@ -53,7 +52,7 @@ _DIALOGUE: Schema = {
     },
 }
 ANSWER: Schema = {"description": "a string, a list of parts or streamed chunks, or a model's whole message or response"}
-"""The schema names no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
+"""This schema has no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
 _SYNC_FIELDS: Schema = {
     "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are also accepted"},
     "content": {"description": "an alternative to `text`: a string or a list of content parts"},

@@ -14,7 +14,7 @@ from mnemolog.gateway.call import Call
 
 Handler = Callable[[Call], Awaitable[Response]]
 Effect = Literal["none", "read", "write"]
-"""A read waits for the position in `Mnemolog-Position`; the response to a write contains one."""
+"""How an operation uses `Mnemolog-Position`. Reads wait for that position, and writes return one."""
 
 
 class Parameter(NamedTuple):
@@ -33,9 +33,9 @@ class Operation:
 
     1. `operation_id` is published and never changes: generated clients name their functions after it.
     2. A credential needs one of `rights`. If there are none, any credential is accepted.
-    3. `answer` is the response's model or typed dict, None if it has no body. `also` lists further statuses
-       with the same answer.
-    4. `media` gives schema and example for each media type, for bodies that are not plain JSON.
+    3. `answer` is the response's model or typed dict, or None if it has no body. `also` lists other statuses with the
+       same body.
+    4. `media` gives a schema and an example for each media type, if the body is not plain JSON.
     5. `description` adds detail to `summary`, as paragraphs and lists with `code`.
     """
 

@@ -35,7 +35,7 @@ def answer_no_content() -> Response:
 
 _API = "/api/v2"
 _NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())}) - {"audit"}
-"""The first segments of the paths whose errors follow RFC 9457. `/audit` was released with the older format."""
+"""The first segments of the paths whose errors follow RFC 9457. `/audit` keeps the format that it was released with."""
 PROBLEM = "application/problem+json"
 
 

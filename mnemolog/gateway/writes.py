@@ -28,7 +28,7 @@ _POLL_SECONDS = 0.1
 
 
 def write_headers(ctx: Context) -> dict[str, str]:
-    """Return the headers that name a call's first command, and the positions of up to `MAX_POSITIONS` slots."""
+    """Return the response headers for a write, with its first command's id and up to `MAX_POSITIONS` positions."""
     headers = {} if ctx.command_id is None else {COMMAND: ctx.command_id}
     if ctx.positions:
         headers[POSITION_HEADER] = ",".join(

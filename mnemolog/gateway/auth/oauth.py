@@ -64,7 +64,7 @@ async def token(call: Call) -> Response:
 
 
 async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
-    """Issue a token for the first credentials that match a client, or answer 401. Raises Unavailable."""
+    """Issue a token for the first credentials that match a client, or respond with 401. Raises Unavailable."""
     for credentials in _parse_credentials(call.request, form):
         client = await authenticate_client(call.gateway, credentials)
         if client is None:
@@ -91,7 +91,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
 
 
 def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator[ClientCredentials]:
-    """Yield the credentials to try: the form's, then those of HTTP Basic as sent, then percent-decoded."""
+    """Yield the credentials to try, first from the form and then from HTTP Basic, both raw and percent-decoded."""
     if "client_id" in form:
         yield ClientCredentials(form["client_id"][0], form.get("client_secret", [""])[0])
 

@@ -59,7 +59,7 @@ def _build_url(request: Request, path: str) -> str:
     """Return the external URL of a path on this server, with the request's query."""
     base = request.base_url
     query = request.scope["query_string"].decode("latin-1")
-    # Trusted from any sender, because the header affects only that sender's response.
+    # We trust this header from any sender, because it only affects that sender's response.
     forwarded_scheme = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
     scheme = "https" if forwarded_scheme == "https" else base.scheme
     return quote(f"{scheme}://{base.netloc}{path}{'?' if query else ''}{query}", safe=_IN_URLS)

@@ -1,1 +1,1 @@
-"""The console at `/console`: its files, and the sessions of those who are signed in."""
+"""The console at `/console`, including its static files and sign-in sessions."""

@@ -4,8 +4,8 @@
    `SameSite=Strict`, and the gateway itself never redirects during a sign-in.
 2. A cookie proves that the same browser started the sign-in. The PKCE verifier and the nonce are derived from its state
    and the gateway's key, so any gateway with that key can finish the sign-in.
-3. The access token determines tenant, user and rights, as on all other routes. If it is not meant for this server, the
-   ID token does: some issuers give access tokens only for their own services.
+3. The access token determines the tenant, user and rights, as on all other routes. If it is not meant for this server,
+   the ID token is used instead, because some issuers only issue access tokens for their own services.
 """
 
 from __future__ import annotations
@@ -218,8 +218,8 @@ class IssuerLogin:
 def _is_same_person(access: Mapping[str, Any], identity: Mapping[str, Any]) -> bool:
     """Return whether an access token and an ID token belong to the same person.
 
-    Okta's access token has the ID token's subject as `uid`. Entra ID has a different subject for each app, but one
-    `oid`.
+    Okta puts the ID token's subject in the access token's `uid`. Entra ID uses a different subject for each app, but
+    the same `oid`.
     """
     if identity["sub"] in (access["sub"], access.get("uid")):
         return True
@@ -231,7 +231,6 @@ def _encode_base64(raw: bytes) -> str:
 
 
 def _refuse_answer(reason: str) -> ServiceError:
-    """Log why the issuer's response is rejected, and return the error to raise."""
     _log.warning(
         "a user could not sign in through OIDC: %s; if this repeats, check the MNEMOLOG_OIDC_* settings", reason
     )

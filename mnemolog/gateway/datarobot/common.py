@@ -62,7 +62,8 @@ def session_ref(call: Call) -> SessionRef:
 def conflict(problem: ServiceError, name: str, key: str | None, url: str) -> ServiceError:
     """Convert a key-taken error into the SDKs' deduplication conflict. Other errors are returned unchanged.
 
-    `name` is `Session` or `MemorySpace`, `url` the collection's path; the existing resource's id is appended.
+    `name` is `Session` or `MemorySpace`. `url` is the collection's path, to which the existing resource's id is
+    appended.
     """
     if problem.reason is not Reason.KEY_TAKEN:
         return problem

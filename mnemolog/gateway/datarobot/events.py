@@ -47,7 +47,7 @@ async def append_batch(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Update an event, if it still has the `createdAt` that the caller saw."""
+    """Update an event. If the caller sends `createdAt`, the event must not have changed since."""
     sequence = _parse_sequence(call)
     fields: dict[str, Any] = {"sequenceId": sequence}
     token = parsing.get_last_value(parsing.query(call.request), "createdAt")

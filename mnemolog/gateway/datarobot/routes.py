@@ -32,7 +32,7 @@ def _describe_batch(shape: Shape[Any]) -> dict[str, Any]:
 
 
 def _make_event_change_schema() -> dict[str, Any]:
-    """Return the body for changing one event. Its sequence id is in the path, and `createdAt` in the query."""
+    """Return the body schema for changing one event, without the fields that come from the path and query."""
     schema = schema_of(datarobot_events.EVENT_CHANGE)
     for name in ("sequenceId", "createdAt"):
         del schema["properties"][name]

@@ -98,7 +98,7 @@ def session_of(row: SessionRow) -> formats.Session:
 
 
 def _parse_if_match(call: Call) -> int | None:
-    """Return the version in `If-Match`, quoted or not, or None if any version is accepted (no header, or `*`).
+    """Parse the version in `If-Match`. Return None if the header is missing or is `*`.
 
     Raises ServiceError for any other value.
     """

@@ -17,7 +17,7 @@ _MAX_NAME_CHARACTERS = 40
 _PRECAUTIONS = ("dry_run", "preview")
 """Arguments that a model uses to request a dry run. Ignoring one would really make the change."""
 _CONNECTION = ("user", "agent")
-"""Arguments that a model may use to select another memory, which only the connection can do."""
+"""Arguments that a model may pass to select another user or agent. Only the connection can choose those."""
 
 
 class CarefulServer(MCPServer[Any]):

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _CONNECTION = "mnemolog.connection"
-"""The key in a request's scope under which its `Connection` is stored."""
+"""The request scope key for the `Connection`."""
 _REQUIRED_HEADERS = {b"accept": b"application/json, text/event-stream", b"content-type": b"application/json"}
 """Headers that the protocol requires. We accept requests without them, and always accept and return JSON."""
 

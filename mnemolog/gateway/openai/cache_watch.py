@@ -15,7 +15,7 @@ _MOST_MODELS = 1_000
 
 
 class CacheWatch:
-    """Warns once per model whose long turns request no caching, unless it has been seen to cache automatically."""
+    """Warns once per model if long turns do not request caching, unless the model is seen to cache automatically."""
 
     def __init__(self) -> None:
         self._misses_left: dict[str | None, int] = {}

@@ -9,7 +9,7 @@ from mnemolog.domain.ports.chat import ChatModel
 from mnemolog.gateway.openai.cache_watch import CacheWatch
 
 ChatResult = Literal["answered", "not-stored", "caller-left", "model-refused", "model-failed", "refused", "failed"]
-"""How a request ended. `not-stored`, `refused` and `failed` are caused by mnemolog."""
+"""How a request ended. The results `not-stored`, `refused` and `failed` are caused by mnemolog."""
 
 
 class ChatMetrics(Protocol):

@@ -5,7 +5,7 @@ case-sensitive, and a quote in a text is doubled. Texts may contain anything, ev
 is needed.
 
 1. An error names its position. An invalid filter is always refused, never partly applied.
-2. Two `eq` on the same field with different values match nothing; then the filter is None.
+2. Two `eq` conditions with different values for the same field match nothing, so the filter is None.
 3. `$top` has no upper limit.
 4. A filter has at most 50 conditions, because each `contains` reads all texts of its scope.
 
@@ -30,7 +30,7 @@ _TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _OPTIONS = ("$filter", "$top", "$skip", "$count")
 _MAX_ROWS = (1 << 53) - 1
-"""Replaces a `$top` or `$skip` of 16 or more digits, which is never converted."""
+"""The value used for a `$top` or `$skip` of 16 or more digits, which we never parse."""
 _MOST_CONDITIONS = 50
 
 
@@ -126,7 +126,7 @@ def _skip_blanks(text: str, offset: int) -> int:
 def _expect(
     tokens: list[FilterToken], index: int, kind: str, expected: str, values: tuple[str, ...] = ()
 ) -> FilterToken:
-    """Return the token at `index`. Raises ServiceError, naming what was `expected`, for another kind or value."""
+    """Return the token at `index`. Raises ServiceError if it is not of the expected kind and value."""
     token = tokens[index]
     if token.kind != kind or (values and token.value not in values):
         _fail(expected, token.at)
