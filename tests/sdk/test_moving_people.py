@@ -14,7 +14,7 @@ import pytest
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotAllowed, NotFound
 from mnemolog.client.person_import import Imported
 from mnemolog.domain.copies import export_parts
-from tests.support.lives import AGENTS, CHATS, Life, assert_same
+from tests.support.lives import AGENTS, CHATS, Life, assert_same, group_by_agent
 from tests.support.sdk.wire import Http, bearer
 
 pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of sequential requests
@@ -54,7 +54,7 @@ def live(open_place, seed, steps=45):
 def correct(place, user, dice):
     """Erase or undo one item. Equal seeds choose the same item in both places."""
     memory = place.memory
-    export = memory.export(user=user)
+    export = group_by_agent(memory.export(user=user))
     undos = list(dict.fromkeys(row["undo"] for row in export["messages"] if row.get("withdrawn")))
     choice = dice.randrange(6)
     with suppress(NotFound):

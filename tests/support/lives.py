@@ -5,6 +5,7 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from difflib import unified_diff
+from operator import itemgetter
 
 from mnemolog.client import Conflict, NotFound
 
@@ -126,9 +127,14 @@ class Life:
                 http.patch(session, json={"description": self.dice.choice("abc"), "metadata": {"n": 1}})
 
 
+def group_by_agent(export):
+    """Return an export with its records grouped by agent. An import preserves only each agent's own order."""
+    return export | {kind: sorted(export[kind], key=itemgetter("agent")) for kind in ("memories", "messages")}
+
+
 def assert_same(export, expected):
-    """Compare two exports, ignoring ids, the user's name and storage times."""
-    ours, theirs = (json.dumps(_normalize(one), indent=1).splitlines() for one in (export, expected))
+    """Compare two exports, ignoring ids, the user's name, storage times and the order between agents."""
+    ours, theirs = (json.dumps(_normalize(group_by_agent(one)), indent=1).splitlines() for one in (export, expected))
     difference = "\n".join(unified_diff(theirs, ours, n=12, lineterm=""))
     assert not difference, difference
 
