@@ -293,8 +293,9 @@ def test_three_ordinary_look_ups_leave_room_in_given_and_for_messages(memory, ch
     assert len(turn.finish("All of them.").given) < 100
 
 
-def test_a_time_without_an_offset_is_local_for_a_model_and_utc_for_a_program(memory, chat, source):
+def test_a_time_without_an_offset_is_in_the_named_timezone_and_otherwise_in_utc(memory, chat, source):
     morning = {"since": "2026-03-11T07:00", "until": "2026-03-11T09:00"}
     turn = chat.begin_turn("How do I get in?", budget=0, timezone="Asia/Seoul")
     assert SECRET in look_up(turn, {"query": "gate code", **morning})
-    assert not memory.context("gate code", timezone="Asia/Seoul", **morning).items
+    assert SECRET in memory.context("gate code", timezone="Asia/Seoul", **morning).text
+    assert not memory.context("gate code", **morning).items
