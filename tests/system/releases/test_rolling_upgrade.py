@@ -32,10 +32,12 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_LATE_REPLIES = (LAST_RELEASE, "dd67c91a", "3dc87f58", "f97b024b")
+WITH_LATE_REPLIES = (LAST_RELEASE, "5c20a730", "dd67c91a", "3dc87f58", "f97b024b")
 WITH_TURNS = (*WITH_LATE_REPLIES, "049be9c5")
 WITH_QDRANT = (*WITH_TURNS, "98a79b85", "a7fbf969", "38f171e3")
-"""0.9.0 down to 0.2.0."""
+"""The releases since 0.2.0."""
+WITH_CURRENT_VIEWS = ("e61095e3",)
+WITH_CURRENT_SNAPSHOTS = (*WITH_CURRENT_VIEWS, "5c20a730")
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -257,6 +259,15 @@ def replace_worker(stack, role, old_workers):
     return successor
 
 
+def start_new_projector(stack, old_workers, commit):
+    """Start today's projector, and keep the old one running if the old gateway reads an older version of the views."""
+    if commit in WITH_CURRENT_VIEWS:
+        return replace_worker(stack, "projector", old_workers)
+
+    assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
+    return stack.start("worker", "projector").wait_ready()
+
+
 def assert_nothing_is_replayed(stack, router):
     """Check that events forwarded by the old router are not resent after the offsets are lost."""
     cluster = stack.cluster
@@ -275,7 +286,7 @@ def assert_only_old_snapshots_are_rebuilt(stack, before, after, commit):
     after["sequencer"].stop()
     successor = stack.start("worker", "sequencer", data=folder).wait_ready()
     logs = set(stack.folder.glob("*.log"))
-    if commit != "5c20a730":
+    if commit not in WITH_CURRENT_SNAPSHOTS:
         until(lambda: "replaying all facts: it has a different format" in successor.log.read_text())
         logs.remove(successor.log)
 
@@ -315,8 +326,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         if commit in WITH_QDRANT:
             publish_before_upgrade(cluster, commit)
         stack.run("topics", "create")
-        assert "start this release's projectors" in stack.run("audit", "verify", "--jobs", "1")
-        after = {"projector": stack.start("worker", "projector").wait_ready()}
+        after = {"projector": start_new_projector(stack, before, commit)}
         for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router"):
             after[role] = replace_worker(stack, role, before)
             let_client_work()
@@ -329,9 +339,10 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         replace_worker(stack, "retention", before)
         check_published_turn(cluster, url)
         let_client_work()
-        before["projector"].stop()
-        assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
-        let_client_work()
+        if commit not in WITH_CURRENT_VIEWS:
+            before["projector"].stop()
+            assert stack.run("projections", "drop-old").endswith(" in 2 partitions\n")
+            let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
 
