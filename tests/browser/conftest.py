@@ -20,7 +20,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chromium]:
 @pytest.fixture(scope="module")
 def house(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     """Return a server populated with Ann's data."""
-    del browser  # skips first if there is no browser
+    del browser  # request the fixture so that the test is skipped early without a browser
     with House(tmp_path_factory.mktemp("house"), usage="queries") as running:
         ann(running)
         yield running

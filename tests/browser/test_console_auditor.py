@@ -60,7 +60,7 @@ def test_an_auditor_navigates_from_the_log_to_a_sessions_full_history(tab):
 
 
 @pytest.mark.parametrize(("place", "title"), [("person/ida", "Log"), ("erasures", "Erasures"), ("system", "System")])
-def test_no_address_leads_an_auditor_to_an_error(tab, place, title):
+def test_no_console_url_shows_an_error_to_an_auditor(tab, place, title):
     tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
     tab.until("document.querySelector('h1, [role=alert]')")
     assert read_texts(tab, "h1, .away") == [title]

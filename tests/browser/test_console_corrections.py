@@ -86,7 +86,7 @@ def test_a_false_match_can_be_excluded_from_an_erasure(tab, memory):
     assert [message.text for message in talk.messages()] == ["Order 148215 is late."]
 
 
-def test_another_spelling_of_a_text_is_erased_if_it_is_ticked(tab, memory):
+def test_alternative_spelling_is_erased_if_selected(tab, memory):
     memory.add("My card is 4111 1111 1111 1111.", user="ida")
     visit(tab, "person/ida")
     tab.click("Forget one thing…")

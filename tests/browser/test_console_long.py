@@ -73,7 +73,7 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     erasing.see("cannot be undone")
     assert erasing.eval("document.querySelector('dialog button.danger').disabled")
     erasing.write("ann")
-    with small.slow():  # otherwise it might finish before the kill
+    with small.slow():  # keep the erasure from finishing before the kill
         erasing.click("Erase 30 records", "button")
         small.killed()
     erasing.see("trying again")
@@ -89,13 +89,12 @@ def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     assert "nothing is left in what was searched (log, commands, files, views, vectors)" in said
     assert "requested by operator/console" in said
     assert not [name for name in ('"ann"', str(small.folder)) if name in paper.read_text()]
-    looking.ask("Page.bringToFront")  # a hidden page holds no connection
+    looking.ask("Page.bringToFront")  # background tabs close their connection
     looking.see("Nothing is stored about this user.")
     assert "Ann knows" not in looking.text()
 
 
-def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chromium, small: House) -> None:
-    """All versions are erased, and the log no longer shows the text."""
+def test_erasing_a_memory_removes_it_from_the_log_view_and_offers_a_receipt(browser: Chromium, small: House) -> None:
     agent = small.agent("support-bot")
     home = wrote(agent, "POST", "/memories", user="ann", agent="support-bot", text="Ann lives in Berlin.")["id"]
     wrote(agent, "PATCH", f"/memories/{home}", text="Ann lives in Hamburg.")
@@ -146,7 +145,7 @@ def test_many_users_are_listed_and_the_live_log_shows_every_fact_of_a_burst(
 
 
 def test_a_click_registers_even_if_the_rows_are_redrawn_during_it(browser: Chromium, house: House) -> None:
-    """A scroll event redraws them between the mouse press and release."""
+    """A scroll event redraws the rows between mouse down and mouse up."""
     opened = tab(browser, house, "log", "Bob likes tea.")
     place = (
         "(() => { const at = [...document.querySelectorAll('.line')].find((one) => one.innerText.includes('Bob likes'))"
@@ -262,7 +261,7 @@ def test_an_open_log_drops_lost_changes_after_a_restore(browser: Chromium, small
     with Memory(data, model="hashing", tenant=TENANT) as memory:
         for text in ("Ann swims.", "Ann dives.", "Ann climbs."):
             memory.add(text, user="ann")
-    (data / "token.key").write_bytes(key)  # Otherwise, the tab would be signed out instead.
+    (data / "token.key").write_bytes(key)  # Keep the token key, so that the tab stays signed in.
     small.again()
     looking.see("Ann swims.", 60)
     assert "Ann sails." not in looking.text()

@@ -90,7 +90,7 @@ def test_the_link_printed_at_first_start_gives_full_access(tab, tmp_path):
             server.kill()
 
 
-def test_a_person_adds_corrects_retires_and_restores(tab, house, memory):
+def test_user_can_add_edit_retire_and_restore_a_memory(tab, house, memory):
     memory.conversation("hello", user="ada").add("user", "Hello")
     sign_in(tab, house.token(user="ada"))
     tab.click("Add memory…")
@@ -158,7 +158,7 @@ def test_tool_calls_are_not_shown_as_answers(tab, house, token):
     assert ("88213" in call, "shipped" in call) == (True, True)
 
 
-def test_an_answer_shows_its_record_and_what_changed(tab, memory):
+def test_answer_explanation_shows_its_recorded_context_and_later_changes(tab, memory):
     memory.add("Allergic to peanuts.", user="maria")
     texts = (f"Loves satay {MARKUP}.", "Eats late.", "Hates olives.")
     changed, retired, erased = (memory.add(text, user="maria", metadata={"topic": "food"}) for text in texts)
@@ -181,7 +181,7 @@ def test_an_answer_shows_its_record_and_what_changed(tab, memory):
     assert changed.text in tab.eval("document.querySelector('.memory').innerText")
 
 
-def test_a_guessed_explanation_uses_the_turns_own_search_and_ignores_operator_searches(tab, house, token, memory):
+def test_reconstructed_explanation_ignores_operator_searches(tab, house, token, memory):
     memory.add("Allergic to peanuts.", user="nina")
     talk = memory.conversation("dinner", user="nina")
     for question in ("Which address?", "Can I eat peanuts?", "Cancel my plan"):

@@ -25,7 +25,7 @@ _ACCENT = "Jose\u0301"
 @pytest.fixture(scope="module")
 def office(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     """Return a server with more than a year of data."""
-    del browser  # skips first if there is no browser
+    del browser  # request the fixture so that the test is skipped early without a browser
     with House(tmp_path_factory.mktemp("office")) as house:
         house.set(datetime(datetime.now(UTC).year - 1, 7, 1, tzinfo=UTC))  # daylight saving time has ended since then
         agent = house.agent("planner")
@@ -88,8 +88,8 @@ def test_sessions_can_be_opened_for_a_user_without_memories(tab: Tab, office: Ho
     tab.see("My tax number is 5")
 
 
-def test_a_person_with_only_messages_opens_on_their_conversations(tab: Tab, office: House) -> None:
-    """The first tab would say that there are no memories."""
+def test_conversations_tab_opens_by_default_for_a_user_without_memories(tab: Tab, office: House) -> None:
+    """Otherwise the page would open on an empty list of memories."""
     said = [{"role": "user", "text": "My daughter is called Mia."}]
     wrote(office.agent("planner"), "POST", "/conversations/monday/messages", user="emi", messages=said)
     tab.go(f"{office.server.url}/console#/person/emi")
@@ -98,7 +98,7 @@ def test_a_person_with_only_messages_opens_on_their_conversations(tab: Tab, offi
 
 
 def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, office: House) -> None:
-    """The marks are at midnight and evenly spaced."""
+    """The slider's tick marks fall on midnight and are evenly spaced."""
     tab.go(f"{office.server.url}/console#/person/ann")
     tab.until("document.querySelector('.track .day')")
     told = tab.eval("[...document.querySelectorAll('.track .day')].map((one) => one.innerText)")
@@ -107,7 +107,7 @@ def test_the_slider_days_are_correct_across_a_daylight_saving_change(tab: Tab, o
     assert len({(late - early).days for late, early in itertools.pairwise(days)}) == 1, told
 
 
-def test_an_erasure_that_waits_for_a_hold_on_somebody_else_says_so(tab: Tab, office: House) -> None:
+def test_erasure_reports_that_it_is_blocked_by_a_hold_on_another_user(tab: Tab, office: House) -> None:
     """The erasure continues when the hold is released."""
     agent = office.agent("planner")
     wrote(agent, "POST", "/memories", user="gus", agent="planner", text="Gus likes tea.")
@@ -150,7 +150,7 @@ def test_a_navigation_click_survives_a_redraw(browser, tmp_path):
         tab.until("location.hash === '#/erasures'")
 
 
-def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
+def test_erasure_dialog_shows_what_remains_and_until_when(browser, tmp_path):
     with House(tmp_path) as house, closing(sqlite3.connect(house.server.data / "mnemolog.db")) as reader:
         wrote(house.agent("planner"), "POST", "/memories", user="ann", text="Likes tea.")
         tab = browser.tab(house.link())
@@ -164,7 +164,7 @@ def test_an_erasure_says_what_remains_and_until_when(browser, tmp_path):
         tab.see("What remains")
         tab.until(r"/files: \d+, until \w+/.test(document.body.innerText)")
         assert "Nothing is left" not in tab.text()
-        tab.click("Close")  # first, as the finished erasure has another button
+        tab.click("Close")  # close before the erasure finishes, because the button then changes
         reader.rollback()
         tab.click("Erasures")
         tab.click("Details")

@@ -25,7 +25,7 @@ def memory(house):
         yield client
 
 
-def test_a_wrong_version_links_to_its_recipients_and_to_its_undo(tab, memory):
+def test_shared_memory_version_lists_its_recipients_and_can_be_undone(tab, memory):
     question = "Up to how many euros are hotel stays refunded?"
     rule = memory.add("Hotel stays are refunded up to 140 euros a night.", user=SHARED)
     right = memory.conversation("trip", user="ann").begin_turn(question).finish("Up to 140 euros.")

@@ -83,10 +83,10 @@ def test_an_answer_is_shown_under_its_question_and_a_question_is_pending_until_a
     assert read_texts(tab, ".talk .chip") == ["pending"]
     tab.click("Why did it say that?", ".turn:last-child button")
     tab.see("Earlier in this chat")
-    assert read_texts(tab, ".earlier a") == ["First?"]  # The new answer came later, and no model saw the stopped one.
+    assert read_texts(tab, ".earlier a") == ["First?"]  # Excludes the later answer and the pending question.
 
 
-def test_a_later_message_accepts_a_pending_question(tab, memory):
+def test_pending_question_is_accepted_by_a_later_message(tab, memory):
     chat = memory.conversation("interrupted", user="bea")
     chat.add("user", "Interrupted?", metadata={"mnemolog.pending": "a"})
     chat.add("user", "Stopped?", metadata={"mnemolog.pending": "b", "mnemolog.accepts": "a"})
@@ -105,7 +105,7 @@ def test_the_explanation_shows_the_start_and_end_of_a_long_chat(tab, memory):
     assert read_texts(tab, ".earlier a") == texts[:2] + texts[-10:]
 
 
-def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, memory):
+def test_trial_question_shows_its_context_without_storing_the_query(tab, house, memory):
     memory.add(f"Dora is allergic to peanuts. {MARKUP}", user="dora")
     memory.conversation("dinner", user="dora").add("user", "I had peanuts in a satay once.")
     question = "Is Dora allergic to peanuts in a satay, quokkaberry?"
@@ -127,7 +127,7 @@ def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, 
     assert "quokkaberry" not in json.dumps([tab.text(), tab.asked(), memory.export(user="dora")], default=str)
     assert not find_files(house.folder, b"quokkaberry")
     assert shown == memory.context(question, user="dora").text
-    assert "quokkaberry" in json.dumps(memory.export(user="dora"), default=str)  # An agent's search is recorded.
+    assert "quokkaberry" in json.dumps(memory.export(user="dora"), default=str)  # An agent's queries are recorded.
 
 
 def test_the_log_shows_roles_and_tool_calls(tab, memory):

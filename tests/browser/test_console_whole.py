@@ -17,7 +17,10 @@ _EDIT = "UPDATE view_rows SET fields = replace(fields, 'Berlin', 'Moscow') WHERE
 def test_a_memory_edited_outside_the_server_is_refused_and_reported(
     browser: Chromium, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """It is reported in the response, `/health/ready`, `/audit/overview` and the System page. A restart repairs it."""
+    """The edit is reported in the response, `/health/ready`, `/audit/overview` and the console.
+
+    A restart repairs it.
+    """
     with House(tmp_path_factory.mktemp("edited")) as house:
         agent = house.agent("support-bot")
         for text in ("Ann lives in Berlin.", "Ann likes tea."):

@@ -123,7 +123,7 @@ def test_the_audit_finds_every_changed_vector(shared: qdrants.OwnLoop) -> None:
 
 
 def test_guarantee_7_collections_left_by_migrations_are_inspected_and_can_be_dropped(shared: qdrants.OwnLoop) -> None:
-    """No worker applies erasures to an abandoned collection. Other deployments' collections are left alone."""
+    """Workers do not apply erasures to abandoned collections. Other deployments' collections must not be dropped."""
 
     async def left() -> None:
         app, point = shared.where.app, Point(str(uuid.UUID(int=1)), 0, Scope("acme", "bot", "ann"), [1.0, 0.0])
@@ -157,7 +157,7 @@ def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnL
 
 
 def test_guarantee_7_message_points_are_erased_with_their_messages_and_audited(shared) -> None:
-    """Points added after the fold are not reported, but a wrong owner or a leftover point is."""
+    """The audit ignores points added after it read the log, but reports a wrong owner or a leftover point."""
 
     async def story() -> None:
         remembered, dump = Remembered(shared), QdrantDump(shared.client, shared.where.app)

@@ -99,7 +99,7 @@ def test_the_audit_finds_every_change_in_redis(corner: Corner) -> None:
 
 
 def test_a_running_projector_causes_no_reported_difference(corner: Corner) -> None:
-    """Data that changes during a read is read again once the checkpoint is stable."""
+    """If data changes during a read, the audit rereads it once the checkpoint is stable."""
 
     async def told() -> None:
         past = await Told(32, PARTITIONS).more(60)

@@ -36,7 +36,7 @@ MEMORIES = keys.index("changed", "acme", "assistant", "ann")
 
 
 class Views:
-    """Rows in a real Redis, and the ids of the rows of each block that a keeper has made."""
+    """Views in a real Redis server, with a record of the row ids in each block that was built."""
 
     def __init__(self, url):
         self.corner = Corner(url)
@@ -181,7 +181,7 @@ def test_the_cost_per_row_stays_constant_as_the_history_grows(runner, views):
     runner.run(scenario())
 
 
-def test_owners_and_partitions_take_turns(runner, views):
+def test_blocks_are_built_round_robin_across_owners_and_partitions(runner, views):
     async def scenario():
         first = await views.add(ANN, 801)
         second = await views.add(BOB, 201)
@@ -211,7 +211,7 @@ def test_the_next_keeper_finishes_the_work_of_one_that_died(runner, views, monke
             patched.setattr(message_table, "make_block_fields", hang)
             async with views.run_keeper():
                 await asyncio.to_thread(begun.wait)
-                await views.add(BOB, 1)  # The projection goes on meanwhile.
+                await views.add(BOB, 1)  # Writes continue while the keeper is stuck.
         dead.set()
         await views.make_blocks()
         assert await views.list_sizes(ANN) == [200, 200]
@@ -272,7 +272,7 @@ def test_a_damaged_row_does_not_block_other_owners_and_its_content_is_not_logged
     assert "a secret" not in caplog.text
 
 
-def test_redis_is_not_asked_about_an_idle_or_a_suspended_partition(runner, views, monkeypatch):
+def test_idle_and_suspended_partitions_are_not_polled(runner, views, monkeypatch):
     asked = []
     rotate = type(views.store).rotate_block_queue
 
@@ -341,7 +341,7 @@ def test_an_old_format_block_is_ignored_and_removed_by_an_erasure_or_the_next_wr
     runner.run(story())
 
 
-def test_a_writer_knows_whether_its_batch_has_left_work_for_the_keeper(views, runner):
+def test_store_tracks_whether_a_partition_may_need_new_blocks(views, runner):
     runner.run(views.add(ANN, LOOSE_ROWS))
     assert not views.store.may_lack_blocks(0)
     assert views.store.may_lack_blocks(1), "it has not written there"

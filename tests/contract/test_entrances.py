@@ -132,7 +132,7 @@ def test_binary_mode_is_read_as_the_same_event(entrance, user, charset):
     check_same_events(entrance, user, messages)
 
 
-def test_a_batch_is_atomic_and_guarded_by_the_session_id(entrance, user):
+def test_batch_is_atomic_and_rejected_if_the_session_id_is_stale(entrance, user):
     def encode(kind, **data):
         data |= {"user": user, "session": "shop"}
         return encode_structured(make_events(entrance.site, uuid4().hex)[0] | {"type": kind, "data": data})
@@ -235,7 +235,7 @@ def test_an_invalid_event_gets_the_same_error_everywhere(entrance, user, change,
 
 
 @pytest.mark.parametrize("entrance", ["http", "file", "kafka"], indirect=True)
-def test_an_old_time_without_created_gets_one_warning(entrance):
+def test_old_event_time_without_a_created_field_logs_one_warning(entrance):
     for dated, warnings in (({"created": LONG_AGO}, 0), ({}, 1)):
         user = str(uuid4())
         events = [event | {"time": LONG_AGO} for event in make_events(entrance.site, user, **dated)]

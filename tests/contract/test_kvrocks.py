@@ -86,8 +86,11 @@ def test_guarantee_7_dropped_rows_blocks_and_names_are_removed_from_the_files(st
     assert views.run(views.store.rows(0, ["a", "b"])) == [None, {"t": "stays"}]
 
 
-def test_guarantee_7_the_manifest_is_reported_for_as_long_as_it_keeps_a_name(start):
-    """Kvrocks also writes files by itself, as it does at a start. A restart before the compaction does not help."""
+def test_guarantee_7_manifest_is_reported_while_it_contains_an_erased_name(start):
+    """Kvrocks also flushes files on its own, such as at startup.
+
+    Restarting before compaction does not remove a name.
+    """
     views = start()
 
     def is_reported():
@@ -102,7 +105,7 @@ def test_guarantee_7_the_manifest_is_reported_for_as_long_as_it_keeps_a_name(sta
     views.rewrite_files()
     until(lambda: not views.find(TEXT) and [name.partition("-")[0] for name in views.find(NAME)] == ["MANIFEST"])
     assert is_reported()
-    assert views.server.ask("BGSAVE") == "+OK"  # This changes the time that otherwise shows the server's start.
+    assert views.server.ask("BGSAVE") == "+OK"  # BGSAVE overwrites the timestamp that otherwise shows the start time.
     until((views.server.folder / "data" / "backup").exists)
     assert is_reported()
     shutil.rmtree(views.server.folder / "data" / "backup")
@@ -111,7 +114,7 @@ def test_guarantee_7_the_manifest_is_reported_for_as_long_as_it_keeps_a_name(sta
     assert not is_reported()
 
 
-def test_guarantee_7_a_backup_keeps_an_erasure_waiting(start):
+def test_guarantee_7_erasure_stays_pending_while_a_backup_exists(start):
     views = start()
     views.write(Put("a", {"t": TEXT}))
     assert views.server.ask("BGSAVE") == "+OK"
@@ -215,7 +218,7 @@ def test_a_cluster_a_numbered_database_and_a_namespace_are_refused(start):
         views.run(read(views.server.url.replace("//", "//:token@")))
 
 
-def test_guarantee_7_changing_to_unsafe_settings_keeps_an_erasure_waiting(start):
+def test_guarantee_7_erasure_stays_pending_after_a_change_to_unsafe_settings(start):
     views = start()
     views.write(Put("a", {"t": TEXT}))
     views.write(Drop("a"))
@@ -229,8 +232,8 @@ def test_guarantee_7_changing_to_unsafe_settings_keeps_an_erasure_waiting(start)
         views.run(views.store.read_checkpoint(0))
 
 
-def test_guarantee_5_a_server_that_comes_back_with_older_files_is_noticed(start, monkeypatch):
-    """Kvrocks has no run id. The reader has not seen the later write itself."""
+def test_guarantee_5_restart_from_an_older_backup_is_detected(start, monkeypatch):
+    """Kvrocks has no run id, so the rollback must be detected even if the reader never saw the lost write."""
     monkeypatch.setattr(store_module, "_CATCH_UP_TIMEOUT_SECONDS", 0.01)
     views, asked = start(), []
     data = views.server.folder / "data"
@@ -261,7 +264,7 @@ def test_guarantee_5_a_server_that_comes_back_with_older_files_is_noticed(start,
 
 
 def test_discarded_and_replaced_views_leave_no_key(start):
-    """SCAN skips a key after each page whose keys are deleted."""
+    """In Kvrocks, deleting the keys of a SCAN page makes the next page skip a key."""
     views = start()
     views.fill(2_200)
     views.run(views.store.discard(0))
@@ -295,7 +298,7 @@ def test_storing_a_block_does_not_make_a_projector_repeat_its_batch(start):
     assert views.run(views.store.blocks(0, "i", "words", limit=9)) == [(Span(0, 2, 3), b"block")]
 
 
-def test_an_audit_reads_all_of_a_long_index(start):
+def test_audit_reads_every_entry_of_a_large_index(start):
     views = start()
     views.fill(1_001)
 

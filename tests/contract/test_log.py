@@ -48,7 +48,6 @@ class Clock:
     now: int = NOON
 
     def __call__(self) -> int:
-        """Return the time in µs."""
         return self.now
 
 
@@ -62,10 +61,10 @@ class Topics:
     expire: Callable[[Any, int], Awaitable[None]] | None = None
     holds: list[Any] = field(default_factory=list)
     remote: bool = False
-    """A remote broker sets timestamps, schedules compaction and retention itself, and writes markers late."""
+    """Whether a broker controls timestamps, compaction and retention, and writes markers asynchronously."""
 
     async def outcome(self, log: Any, command: str) -> OutcomeRecord | None:
-        """Return the newest outcome of a command, by reading the topic where the log cannot look one up."""
+        """Return a command's newest outcome. Scan the topic if the log does not support lookups."""
         if not self.remote:
             found: OutcomeRecord | None = await log.outcome(0, command)
             return found
@@ -162,12 +161,10 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def command(identifier: str, value: bytes = b"{}") -> CommandRecord:
-    """Return a command record to append."""
     return CommandRecord("7", {"ce_id": identifier, "tenant": "acmé\n"}, value)
 
 
 def fact(version: int, value: bytes | None = None, stream: str = STREAM) -> FactRecord:
-    """Return a fact record with the given stream and version."""
     headers = {"stream": stream, "version": str(version), "actor": "ünï\u2028"}
     return FactRecord(f"{stream}@{version}", headers, f"value {version}".encode() if value is None else value)
 
@@ -190,7 +187,6 @@ async def everything(log: Log, page: int = 1_000) -> list[FactRecord]:
 
 
 def rising(offsets: Sequence[int]) -> bool:
-    """Return whether the numbers are strictly increasing."""
     return all(a < b for a, b in itertools.pairwise(offsets))
 
 
@@ -283,7 +279,7 @@ async def test_a_read_of_large_records_stops_at_the_byte_limit(
         while page := await getattr(hold, what)(0, at, 100):
             got = [record.value for record in page]
             assert is_full_page(page, 100) or got[-1] == values[-1]
-            assert sum(map(len, got)) < 2 * MIB + 300_000  # a broker sends a whole batch
+            assert sum(map(len, got)) < 2 * MIB + 300_000  # a broker always returns whole batches
             read += got
             at = page[-1].offset + 1
         assert read == values
@@ -373,7 +369,7 @@ async def test_compaction_keeps_only_the_newest_control_record(topics: Topics) -
 
 @story
 async def test_no_control_record_is_written_unless_requested(topics: Topics) -> None:
-    """The facts themselves record which commands have been decided."""
+    """Facts already record which commands have been decided, so control records are optional."""
     log = await topics.open()
     await log.take(0)
     await log.commit(0, transaction(1, facts=(fact(0),)))
@@ -398,7 +394,7 @@ async def test_looking_up_a_command_returns_its_newest_outcome(topics: Topics) -
 
 @story
 async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topics) -> None:
-    """The offset, headers and time remain, so positions can still be compared."""
+    """The command's offset, headers and timestamp are kept, so that positions can still be compared."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
     await log.take(0)
@@ -549,7 +545,7 @@ def test_partitions_are_independent() -> None:
 
 @story
 async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) -> None:
-    """The clock may have been set back in between."""
+    """Timestamps keep increasing even if the clock was set back while the file was closed."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
     await log.take(0)
@@ -563,7 +559,7 @@ async def test_guarantee_9_a_reopened_file_retains_everything(tmp_path: Path) ->
     assert await log.outcome(0, "a") == OutcomeRecord("a", b"1")
     await log.append(0, [command("c")])
     assert rising([r.time for r in await log.commands(0, 0, 9)])
-    with pytest.raises(Fenced):  # a new process must take the partition again
+    with pytest.raises(Fenced):  # a new process must claim the partition before committing
         await log.commit(0, transaction(3, facts=(fact(2),)))
     await log.close()
 
@@ -608,7 +604,7 @@ async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, mon
 
 @story
 async def test_a_stream_is_found_by_its_name_or_its_id(tmp_path: Path) -> None:
-    """`log show ID` needs no tenant, and the suffix of an id must not match."""
+    """`log show ID` works without a tenant, but must not match the suffix of another id."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     await log.commit(
@@ -693,13 +689,13 @@ async def test_guarantee_7_a_discarded_command_leaves_no_copy_even_without_a_rew
 
 
 def occurrences(folder: Path, text: bytes) -> list[str]:
-    """Return the files of a folder that hold these bytes."""
+    """Return the files in a folder that contain these bytes."""
     return [path.name for path in folder.iterdir() if text in path.read_bytes()]
 
 
 @story
 async def test_guarantee_9_retention_keeps_the_newest_command_and_drops_old_outcomes(tmp_path: Path) -> None:
-    """The position of an idle log is checked against its newest command."""
+    """The newest command is needed to validate positions in an idle log."""
     clock = Clock()
     log = SqliteLog(tmp_path / "m.db", clock)
     await log.take(0)
@@ -733,7 +729,7 @@ async def test_retention_cost_does_not_grow_with_the_number_of_retained_commands
 
 @story
 async def test_retention_stops_at_its_deadline_and_resumes_later(tmp_path: Path) -> None:
-    """After the setting changes, a week's commands may be due at once."""
+    """Lowering the retention setting may expire a week of commands at once."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.append(0, [command(f"c{n}") for n in range(500)])
     assert not await log.expire(NOON + 1_000_000, 0, seconds=0)

@@ -47,7 +47,7 @@ class Held:
         return find_files(self.server.folder, text.encode())
 
     async def rewritten(self) -> None:
-        """Step until the files are rewritten. Another process may briefly hold the lock."""
+        """Retry until the files are rewritten, since another process may briefly hold the lock."""
         await until_async(self.files.step, 0.01)
 
     async def gone(self) -> None:
@@ -136,7 +136,7 @@ def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer)
 
 
 def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) -> None:
-    """An interval of 0 disables rewrites, and keeps the marker without raising an alert."""
+    """An interval of 0 disables rewrites. The pending-rewrite marker is kept, but raises no alert."""
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {}), Drop("a"))
@@ -154,7 +154,7 @@ def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) 
 
 
 def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
-    """The store keeps working, and erasures do not wait for those files."""
+    """The store keeps working, and erasures do not wait for files that cannot be rewritten."""
     server.remove()
     forbidding = RedisServer("--rename-command", "BGREWRITEAOF", "", "--rename-command", "CONFIG", "")
 
@@ -173,7 +173,7 @@ def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
         forbidding.remove()
 
 
-def test_the_files_are_covered_again_once_an_acl_allows_the_rewrite(server: RedisServer) -> None:
+def test_file_rewrites_resume_once_the_acl_allows_them(server: RedisServer) -> None:
     async def story(held: Held) -> None:
         assert server.ask("ACL", "SETUSER", "default", "-bgsave") == "+OK"
         await held.write(Put("a", {"t": SECRET}), Drop("a"))

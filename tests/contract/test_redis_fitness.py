@@ -94,7 +94,7 @@ def test_a_missing_row_raises_an_error_that_suggests_a_rebuild(server: RedisServ
     told(server, story)
 
 
-def test_past_evictions_lead_to_the_advice_to_rebuild() -> None:
+def test_error_recommends_a_rebuild_if_keys_were_already_evicted() -> None:
     """Fixing the setting does not restore evicted keys."""
     said = fitness.explain_eviction({"maxmemory_policy": "allkeys-lfu", "maxmemory": "100", "evicted_keys": "7"})
     assert "already evicted 7 keys, so run mnemolog projections rebuild" in said

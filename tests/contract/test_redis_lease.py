@@ -62,7 +62,7 @@ async def test_a_released_lease_is_free_within_the_same_millisecond(corner: Corn
 
 
 @story
-async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
+async def test_lease_expires_after_its_owner_is_killed(corner: Corner) -> None:
     wire, key = corner.wire(), f"{corner.app}:lease"
     await wire.ask(("SET", key, "killed", "PX", round(SECONDS * 1_000)))
     refused = 0
@@ -78,7 +78,7 @@ async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
 
 
 @story
-async def test_a_holder_that_loses_its_lease_is_stopped(corner: Corner) -> None:
+async def test_task_is_stopped_when_it_loses_its_lease(corner: Corner) -> None:
     wire, key = corner.wire(), f"{corner.app}:lease"
 
     async def work() -> None:

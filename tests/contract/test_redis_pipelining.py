@@ -42,7 +42,7 @@ def batch_sizes(monkeypatch):
 
 
 @story
-async def test_concurrent_reads_go_in_limited_batches_and_get_their_own_replies(server, batch_sizes):
+async def test_concurrent_reads_are_batched_and_receive_the_right_replies(server, batch_sizes):
     async with open_store(server) as (_, store):
         replies = await asyncio.gather(*(store.rows(0, [str(number)]) for number in range(40)))
     assert replies == [[{"n": number}] for number in range(40)]
@@ -50,7 +50,7 @@ async def test_concurrent_reads_go_in_limited_batches_and_get_their_own_replies(
 
 
 @story
-async def test_an_unknown_script_leaves_no_reply_for_the_next_read(server):
+async def test_uncached_script_does_not_desynchronize_pipelined_replies(server):
     async with open_store(server) as (corner, _):
         reads = ReadPipeline(corner.wire())
         known, unknown = Script("return ARGV[1]"), Script(f"return '{corner.app}'")
@@ -82,7 +82,7 @@ async def test_a_failed_batch_is_not_sent_again_for_each_read(server, batch_size
 
 
 @story
-async def test_two_reads_in_order_share_a_round_trip(server, batch_sizes):
+async def test_two_ordered_reads_share_one_round_trip(server, batch_sizes):
     async with open_store(server) as (_, store):
         assert await store.read_in_order(lambda: store.page(0, "i"), lambda: store.rows(0, ["1"])) == ([], [{"n": 1}])
     assert batch_sizes == [2]

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.contract
 
 
 @pytest.mark.parametrize("name", MODULES)
-def test_a_shared_rule_reaches_the_model_and_undoing_it_withdraws_the_answer(name, tmp_path, monkeypatch):
+def test_shared_rule_is_sent_to_the_model_and_undoing_it_withdraws_the_answer(name, tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("LANGSMITH_TRACING", "false")
     module, script = import_module(f"tests.support.turn_drivers.{name}"), Script()

@@ -55,7 +55,6 @@ class Kept:
         return len(NUMBERS.findall(self.path.read_bytes())) - len(self.rows())
 
     def cut(self) -> None:
-        """Checkpoint and truncate the write-ahead log."""
         (busy, _, _) = self.one.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         assert not busy
 
@@ -68,7 +67,6 @@ class Kept:
 
 @pytest.fixture
 def kept(tmp_path: Path) -> Iterator[Kept]:
-    """Return a file with pages of the usual size."""
     made = Kept(tmp_path / "kept.db")
     yield made
     made.one.close()
@@ -111,7 +109,7 @@ def test_only_an_erasure_makes_another_rewrite_necessary(kept: Kept) -> None:
 
 
 def test_a_scrub_that_times_out_leaves_the_rewrite_to_the_next_scrub(tmp_path: Path) -> None:
-    """The write-ahead log is still truncated."""
+    """The write-ahead log is truncated even if the scrub times out."""
     log = SqliteLog(tmp_path / "m.db", lambda: 0)
     ahead = tmp_path / "m.db-wal"
 

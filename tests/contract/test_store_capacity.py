@@ -148,14 +148,14 @@ def test_an_unknown_limit_is_reported_once(start, monkeypatch, caplog):
     assert ["does not report its limit" in message for message in caplog.messages] == [True]
 
 
-def test_the_copy_that_a_compaction_writes_does_not_count():
+def test_temporary_compaction_files_do_not_count_towards_usage():
     idle = {"used_db_size": "400", "used_disk_size": "400", "disk_capacity": "1000", "is_compacting": "no"}
     compacting = idle | {"used_disk_size": "750", "is_compacting": "yes"}
     assert parse_disk_usage(idle).ratio == parse_disk_usage(compacting).ratio == 0.8
     assert parse_disk_usage({"used_db_size": "400"}).limit == 0
 
 
-def test_a_process_that_starts_during_a_compaction_does_not_know_the_usage(start, monkeypatch, caplog):
+def test_usage_is_unknown_if_first_measured_during_a_compaction(start, monkeypatch, caplog):
     """Kvrocks counts the finished files of its copy as data, so the store would seem twice as full."""
     read_info = Link.read_info
 

@@ -178,7 +178,7 @@ async def test_guarantee_5_a_read_without_a_checkpoint_is_unavailable_unless_the
 
 @story
 async def test_guarantee_5_a_read_is_unavailable_until_the_expected_offset_is_projected(corner: Corner) -> None:
-    """A starting gateway expects the end offset of each partition's facts."""
+    """On startup, a gateway expects the views to have reached the end offset of each partition."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"n": 1})], at(5))
     reader.expect(0, 6)
@@ -300,7 +300,7 @@ async def test_a_redis_that_hangs_is_unavailable_on_a_new_connection_too() -> No
 
 
 @story
-async def test_a_key_is_followed_from_node_to_node() -> None:
+async def test_chained_cluster_redirects_are_followed() -> None:
     """While a slot moves, a node may redirect to the former owner, which redirects again."""
     answer = b"$3\r\ntea\r\n"
     nodes = []
@@ -363,7 +363,7 @@ class Late(Link):
 async def test_guarantee_5_discarded_views_are_rejected_at_once_and_removed_before_new_ones_are_written(
     corner: Corner,
 ) -> None:
-    """A late concurrent cleanup does not delete the new rows. Other partitions are unaffected."""
+    """A delayed concurrent cleanup must not delete the new rows. Other partitions are unaffected."""
     store, reader, wire = corner.store(), corner.store(), corner.wire()
     for p in (0, 1):
         await store.apply(p, 0, [Put(f"k{n}", {"n": n}) for n in range(2_000)], at(9))

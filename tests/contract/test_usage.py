@@ -173,7 +173,7 @@ def test_an_interrupted_redaction_loses_no_record(opened: Opened) -> None:
 
 
 def test_the_last_use_of_a_credential_is_kept(opened: Opened) -> None:
-    """It is stored separately from the records, and erasures do not remove it."""
+    """Last-use times are stored separately from usage records, so erasures do not remove them."""
     uses = [LastUse("acme", "token/a", NOON), LastUse("acme", "client/é", NOON), LastUse("bolt", "token/a", NOON)]
 
     async def work(usage: Usage) -> None:
@@ -224,7 +224,7 @@ def test_records_of_one_owner_or_session_are_found_without_scanning_the_tenant(t
 
 
 def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> None:
-    """The log shares this file, so the caller must stop its process rather than continue."""
+    """The event log shares this database file, so corruption must stop the process."""
     file = tmp_path / "mnemolog.db"
     run(lambda: SqliteUsage(file), lambda usage: usage.write([used(n) for n in range(500)]))
     with file.open("r+b") as opened:  # skip the first pages, which are needed to open the file
@@ -238,7 +238,7 @@ def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> Non
 
 
 def test_foreign_records_are_skipped_on_kafka(kafka: object) -> None:
-    """These include other programs' records, and the empty records that keep idle partitions compacted."""
+    """The reader skips other programs' records, and the empty records that trigger compaction of idle partitions."""
     topics = kafka.topics(2)  # type: ignore[attr-defined]
 
     async def work(usage: Usage) -> None:

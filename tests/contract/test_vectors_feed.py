@@ -34,7 +34,7 @@ async def add_history(site, count, invoker="ann"):
     return texts
 
 
-def test_a_first_question_finds_a_published_history_by_meaning(tell):
+def test_published_history_is_embedded_before_the_first_search(tell):
     async def story(site):
         texts = await add_history(site, 80)
         await site.send(sample_commands.add_message("a tool's result", role="TOOL"))
@@ -100,7 +100,7 @@ def test_a_backlog_does_not_delay_memories_erasures_or_searching_users(tell, mon
 def test_a_user_who_searches_does_not_wait_for_a_batch_to_fill(tell, monkeypatch):
     async def story(site):
         monkeypatch.setattr(message_feed, "_BATCH_INTERVAL_SECONDS", 3_600)
-        monkeypatch.setattr(message_feed, "_POLL_SECONDS", 1.0)  # The indexer then sees a message before the feed.
+        monkeypatch.setattr(message_feed, "_POLL_SECONDS", 1.0)  # Let the indexer see the message before the feed does.
         await site.say("green tea")
         async with site.run_worker(), site.run_gateway() as search:
             await site.wait_for_points(1)
@@ -130,7 +130,7 @@ def test_the_model_runs_all_urgent_steps_before_a_background_step():
 
 
 @pytest.mark.parametrize("loss", ["deleted", "emptied"])
-def test_an_upgrade_begins_at_the_end_of_the_log_and_a_lost_collection_at_its_start(tell, loss):
+def test_upgrade_embeds_only_new_messages_but_a_lost_collection_is_refilled(tell, loss):
     async def story(site):
         model = site.worker_model
         await site.client.create_collection(  # as 0.6.0 did
@@ -182,7 +182,7 @@ def test_the_feed_survives_a_foreign_checkpoint_and_a_text_that_fails_to_embed(t
     tell(story)
 
 
-def test_a_failed_write_is_retried_although_one_replica_shows_it(tell, monkeypatch):
+def test_failed_write_is_retried_even_if_it_reached_one_replica(tell, monkeypatch):
     writes, fill_reserved = [], QdrantVectors.fill_reserved
 
     async def fail_once(index, points):

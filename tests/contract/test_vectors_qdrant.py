@@ -40,7 +40,7 @@ def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
 
 
 def told(test: Callable[[qdrants.OwnLoop], Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run a test on the loop that the client belongs to."""
+    """Run an async test on the client's event loop."""
 
     def run(shared: qdrants.OwnLoop) -> None:
         shared.run(test(shared))
@@ -50,7 +50,7 @@ def told(test: Callable[[qdrants.OwnLoop], Coroutine[Any, Any, None]]) -> Callab
 
 
 def another(shared: qdrants.OwnLoop, **more: Any) -> QdrantVectors:
-    """Return the adapter of another process."""
+    """Return a second adapter, to simulate another process."""
     return QdrantVectors(shared.client, shared.where, **more)
 
 
@@ -84,7 +84,7 @@ async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants
 
 @told
 async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(shared: qdrants.OwnLoop) -> None:
-    """A zombie cannot move it in either direction."""
+    """A stale worker can neither advance nor rewind the checkpoint."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [], [], 5)
     await heir.checkpoint(0)
@@ -98,7 +98,7 @@ async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(share
 
 
 @told
-async def test_an_in_flight_batch_does_not_hide_a_lost_collection(shared: qdrants.OwnLoop) -> None:
+async def test_lost_collection_is_detected_despite_an_in_flight_batch(shared: qdrants.OwnLoop) -> None:
     """Another worker recreates the collection. The batch's checkpoint is not written, so its partition is refilled."""
     one, other = another(shared), another(shared)
     await one.apply(0, [point(1)], [], 5)
@@ -129,7 +129,7 @@ async def test_a_lost_collection_is_recreated_with_its_alias(shared: qdrants.Own
 
 @told
 async def test_a_restored_collection_reports_its_older_checkpoint(shared: qdrants.OwnLoop) -> None:
-    """An in-flight batch must not advance it."""
+    """A batch that was in flight during the restore must not advance the checkpoint."""
     made = another(shared)
     await made.apply(0, [point(1)], [], 5)
     await made.apply(0, [point(2)], [], 9)
@@ -171,7 +171,7 @@ async def test_a_second_model_in_one_deployment_is_refused(shared: qdrants.OwnLo
 
 @told
 async def test_the_model_in_use_is_known_before_one_is_loaded(shared: qdrants.OwnLoop) -> None:
-    """This lets a process without a pinned revision load the index's revision."""
+    """A process without a pinned model revision can then load the revision that the index uses."""
     assert await models_in(shared.client, shared.where.app) == ()
     await another(shared).apply(0, [point(1)], [], 5)
     assert await models_in(shared.client, shared.where.app) == (MODEL,)
@@ -224,7 +224,7 @@ def test_the_tenant_has_its_own_payload_index() -> None:
 @pytest.mark.parametrize("is_moved", [False, True])
 @pytest.mark.parametrize("kind", ["front", "server"])
 def test_vectors_on_disk_give_the_same_hits(kind: str, is_moved: bool) -> None:
-    """In a new collection, and in one that had its vectors in memory. The front shows only what is requested."""
+    """Covers a new collection and one that is moved from memory to disk. The fake server only records the setting."""
     in_memory, made = (qdrants.vectors(kind, MODEL, DIMENSION) for _ in range(2))
     on_disk = QdrantVectors(made.client, replace(made.where, on_disk=True))
     points = [point(number) for number in range(300)]

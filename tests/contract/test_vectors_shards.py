@@ -37,7 +37,6 @@ def open_index(site):
 
 
 async def add_texts(site, invoker, count):
-    """Add the same number of memories and messages."""
     texts = [f"{invoker} has planted {number} tulips" for number in range(count)]
     await site.send(sample_commands.add_messages(*texts, invoker=invoker))
     for text in texts:
@@ -91,7 +90,7 @@ def test_guarantee_7_a_shard_that_is_restored_alone_is_replayed(tell):
 
 
 @pytest.mark.parametrize("shard", range(SHARDS))
-def test_the_batches_between_two_checks_do_not_hide_a_restored_shard(tell, shard):
+def test_restored_shard_is_detected_despite_later_batches(tell, shard):
     async def story(site):
         index = open_index(site)
         await index.apply(0, [], [], 5)
@@ -146,8 +145,8 @@ def test_a_checkpoint_that_may_have_missed_a_replica_is_rolled_back(tell, monkey
         (500, f"{FORWARDED}: Timeout error", False),
     ],
 )
-def test_a_full_node_is_recognised_behind_the_node_that_forwards_a_write(status, reason, is_full):
-    """Only after `IndexFull` do erasures go on without the new points."""
+def test_index_full_error_is_recognised_in_a_forwarded_write(status, reason, is_full):
+    """Only `IndexFull` allows erasures to proceed while new points are skipped."""
     transport = httpx.MockTransport(lambda _: httpx.Response(status, json={"status": {"error": reason}}))
     client = connect("http://qdrant.invalid", transport=transport)
 

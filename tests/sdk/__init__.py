@@ -1,1 +1,1 @@
-"""Being a package makes pytest stop this suite's servers when the suite ends, not after the whole run."""
+"""This folder is a package so that pytest stops its servers when the SDK suite ends, not after the whole run."""

@@ -73,7 +73,6 @@ class Target(NamedTuple):
     schemas: dict[str, Any]
 
     def state(self) -> list[Any]:
-        """Read all of the tenant's data."""
         return [self.http.get(path).json() for path in self.reads]
 
     def resolved(self, schema: dict[str, Any]) -> dict[str, Any]:
@@ -82,7 +81,7 @@ class Target(NamedTuple):
 
 
 class _Both(Http):
-    """Both APIs under one address, each with its credential."""
+    """An HTTP client that picks the right credential for each of the two APIs."""
 
     def __init__(self, base: str, oauth: str, api: str) -> None:
         super().__init__(base, {})
@@ -135,7 +134,7 @@ def target(server: Server) -> Iterator[Target]:
 # ---- bodies ----------------------------------------------------------------------------------------------------------
 
 
-def test_every_example_of_the_document_is_accepted(learning_server: Server, language_model, tenant: str) -> None:
+def test_every_openapi_example_is_accepted(learning_server: Server, language_model, tenant: str) -> None:
     """The other tests corrupt these examples, so each must first succeed as it is documented."""
     server = learning_server
     language_model.reset()
@@ -150,7 +149,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
                 if "application/json" not in content:
                     continue
                 named = ids | {"id": ids.get("messages" if "messages" in path else "memories", "")}
-                if path.endswith("/retire"):  # it and `restore` expect the first versions of a memory
+                if path.endswith("/retire"):  # the `retire` and `restore` examples need a newly created memory
                     ids["memories"] = named["id"] = http.post("/memories", {"user": "ann", "text": "x"}).json()["id"]
                 named |= {"id": ids["question"]} if "/turns/{id}" in path else {}
                 answer = http.send(method.upper(), path.format(**named), content["application/json"]["example"])
@@ -212,10 +211,10 @@ def _allowed(target: Target, schema: dict[str, Any]) -> set[str]:
     schema = target.resolved(schema)
     if "anyOf" in schema:
         return set().union(*(_allowed(target, one) for one in schema["anyOf"]))
-    if schema == ANSWER:  # It names no type, so that any SDK's reply fits the generated types.
+    if schema == ANSWER:  # This schema is untyped so that it accepts any SDK's reply.
         return set(VALUES)
     if schema == {"description": "the tool call's arguments, as a JSON string or object"}:
-        return set(VALUES)  # A model's malformed arguments get a result that it can read.
+        return set(VALUES)  # Malformed tool arguments are reported back to the model.
     kinds = schema.get("type", "string" if "enum" in schema else None)
     assert kinds is not None, schema
     found = {kinds} if isinstance(kinds, str) else set(kinds)
@@ -332,7 +331,7 @@ def test_guarantee_10_a_malformed_query_returns_400(target: Target, query: str) 
 
 
 def test_huge_paging_numbers_are_accepted(target: Target) -> None:
-    """They may exceed any fixed-size integer."""
+    """Paging values may exceed the range of a 64-bit integer."""
     for query in ("$top=" + "9" * 500, "$skip=" + "9" * 500, "$top=" + str(2**63), "$skip=" + str(2**63), "$top=007"):
         assert target.http.get(f"/v1/memories?{query}").status_code == 200, query
 
@@ -381,12 +380,12 @@ def test_guarantee_10_unknown_paths_and_methods_get_404_or_405_without_a_redirec
 
 @pytest.mark.parametrize("position", ["x", "1/2", "1/2:x", "99999/1:1", "1/1:1," * 20, "-1/1:1", "9" * 100])
 def test_guarantee_10_a_malformed_position_is_rejected(target: Target, position: str) -> None:
-    """Both SDKs' APIs check the read-your-writes header."""
+    """The read-your-writes header is validated on both the SAP and the DataRobot API."""
     for path, status in (("/v1/memories", 400), ("/api/v2/memory/", 422)):
         assert target.http.get(path, headers={"Mnemolog-Position": position}).status_code == status
 
 
-def test_a_body_is_read_whatever_its_content_type_says(target: Target) -> None:
+def test_body_is_parsed_regardless_of_content_type(target: Target) -> None:
     """An empty body is read as `{}`."""
     body = json.dumps({"agentID": "content types", "invokerID": "i", "content": "x"}).encode()
     kinds = (

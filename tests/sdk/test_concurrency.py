@@ -25,7 +25,6 @@ AGENT: Emitter = {"type": "agent"}
 
 
 def _at_once(work: Callable[[int], Any]) -> list[Any]:
-    """Run the same work in eight threads that start together."""
     start = Barrier(WRITERS)
 
     def run(number: int) -> Any:
@@ -209,7 +208,7 @@ def test_guarantee_3_reusing_a_key_with_a_different_body_returns_422(v1: Http, v
 
 
 def test_guarantee_3_a_retried_deletion_returns_204(v1: Http, v2: Http) -> None:
-    """Without a key, the second DELETE returns 404."""
+    """Without an idempotency key, a repeated DELETE returns 404."""
     made = v1.post("/v1/memories", _memory()).json()
     for _ in range(3):
         assert v1.delete(f"/v1/memories({made['id']})", headers={"Idempotency-Key": "d"}).status_code == 204

@@ -22,7 +22,7 @@ def _public(model: type) -> set[str]:
     return {name for name, value in vars(model).items() if not name.startswith("_") and callable(getattr(model, name))}
 
 
-def test_every_public_method_is_known_to_this_suite() -> None:
+def test_every_public_sdk_method_is_covered() -> None:
     """A method that a newer SDK adds must not go untested."""
     assert _public(MemorySpace) == {"create", "list", "get", "update", "delete"}
     events = {"post_event", "events", "update_event", "post_events", "update_events"}
@@ -42,14 +42,13 @@ def test_the_client_accepts_the_server_version_without_a_warning(
 
 
 def test_a_wrong_token_returns_401(connect: Connect, tenant: str) -> None:
-    """The SDK raises its own error."""
     with pytest.raises(ClientError, match="Unable to authenticate") as refused:
         connect(tenant, token="wrong")
     assert refused.value.status_code == 401
 
 
 def test_a_revoked_token_is_rejected_immediately(connect: Connect, server: Server, tenant: str) -> None:
-    """This also applies to a client that is already connected."""
+    """Revocation also applies to clients that are already connected."""
     connect(tenant)
     assert MemorySpace.list() == []
     (mine,) = [row for row in server.operate("tokens", "list") if row["tenant"] == tenant]

@@ -43,7 +43,7 @@ def test_a_retention_of_zero_days_erases_a_whole_category_at_the_next_sweep(
 
 
 def test_an_erased_owner_is_hidden_in_the_next_read(sap: AgentMemoryClient, v1: Http) -> None:
-    """This holds for lists, counts, searches and reads by id. Later writes are visible."""
+    """Erased memories disappear from lists, counts, searches and reads by id, but later writes are visible."""
     kept = sap.add_memory(agent_id="a", invoker_id="c", content="The user prefers light mode.")
     gone = [sap.add_memory(agent_id="a", invoker_id="b", content=f"The user likes tea, {n} times.") for n in range(3)]
     owner = {"kind": "owner", "agentID": "a", "invokerID": "b"}
@@ -60,7 +60,7 @@ def test_an_erased_owner_is_hidden_in_the_next_read(sap: AgentMemoryClient, v1: 
 
 
 def test_reaching_the_event_count_hides_the_session(space: MemorySpace) -> None:
-    """The post that reaches the count still returns its event."""
+    """The request that reaches the event limit still returns its event."""
     strategies: list[LifecycleStrategy] = [{"type": "soft_delete", "trigger": {"eventCount": 2}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)
     assert session.post_event(**EVENT).sequence_id == 0
@@ -75,7 +75,7 @@ def test_the_retention_worker_hides_a_due_session(space: MemorySpace) -> None:
     until(lambda: hidden(space, session), 0.2, timeout=_TIMEOUT)
 
 
-def test_a_due_extraction_waits_for_an_agent(space: MemorySpace, v2: Http) -> None:
+def test_extraction_stays_due_until_an_agent_reports_completion(space: MemorySpace, v2: Http) -> None:
     """The session is listed as due, and stays unchanged until an agent reports the extraction as done."""
     strategies: list[LifecycleStrategy] = [{"type": "extract_memories", "trigger": {"eventCount": 1}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)

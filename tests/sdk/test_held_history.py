@@ -29,7 +29,7 @@ def talk(ann):
 
 
 def hold(*texts, refs=True):
-    """Return a history whose roles alternate. A text is its own ref."""
+    """Return a history with alternating roles, using each message's text as its ref."""
     return [
         {"role": ("user", "assistant")[place % 2], "content": text, **({"ref": text} if refs else {})}
         for place, text in enumerate(texts)
@@ -64,7 +64,7 @@ def test_an_erased_message_is_reported_as_gone_and_never_stored_again(memory, an
     assert sync(talk, history, store=True) == ["gone", "stored", "stored", "stored"]
     talk.delete()
     assert ann.conversations() == []
-    # A copy has different idempotency keys, as the original user would after a day.
+    # Importing a copy simulates the expiry of the idempotency keys after a day.
     memory.import_person(ann.export(), user="bea")
     copy = memory.conversation("chat", user="bea")
     assert sync(copy, history + hold("Cake?"), store=True) == [*["gone"] * 4, "stored"]
@@ -84,7 +84,7 @@ def test_a_message_that_is_added_with_a_ref_gets_a_receipt(talk):
     assert sync(talk, hold("Tea?")) == ["gone"]
 
 
-def test_the_beginning_of_a_history_gets_its_receipts_after_its_end(talk):
+def test_erasure_is_detected_when_a_history_is_synced_out_of_order(talk):
     history = hold("My locker code is 4711.", "Noted.", "Tea?", "Green.")
     talk.sync(history[2:], store=True)
     talk.delete_message(talk.sync(history, store=True)[0].id)
@@ -92,8 +92,8 @@ def test_the_beginning_of_a_history_gets_its_receipts_after_its_end(talk):
 
 
 @pytest.mark.parametrize("metadata", [None, {"mnemolog.ref": "Tea?"}])
-def test_a_sync_that_stores_no_message_keeps_the_missing_receipts_once(ann, talk, metadata):
-    """The question is matched by its text, as in a thread of 0.3.0, or by its ref."""
+def test_read_only_sync_writes_missing_receipts_only_once(ann, talk, metadata):
+    """The question is matched either by ref or by text, as in threads stored by 0.3.0."""
     answer = talk.begin_turn("Tea?", metadata=metadata).finish("Green.")
     history = hold("Tea?", "Green.")
     assert sync(talk, history) == ["stored", "stored"]
@@ -115,13 +115,13 @@ def test_a_first_turn_can_be_discarded_and_reinstated(memory, talk):
     assert list_live_texts(talk) == ["Tea?", "Green."]
 
 
-def test_the_programs_own_receipt_reveals_an_erasure_that_covers_unstored_replies(talk):
+def test_was_stored_flag_marks_an_erased_question_and_its_replies_as_gone(talk):
     question, answer, *later = hold("My password is hunter2.", "hunter2 it is.", "Tea?")
     history = [{**question, "was_stored": True}, call_tool("c1", secret="hunter2"), answer, *later]
     assert sync(talk, history) == ["gone", "gone", "gone", "unknown"]
 
 
-def test_a_new_answer_that_repeats_a_gone_message_is_withdrawn(ann, talk):
+def test_new_answer_that_quotes_an_erased_message_is_withdrawn(ann, talk):
     history = hold("My refund account is XX6666 at Fenwick Bank.", "Noted.", "Again?", "It is XX6666 at Fenwick Bank.")
     talk.delete_message(talk.sync(history[:2], store=True)[0].id)
     assert sync(talk, history, store=True) == ["gone", "stored", "stored", "gone"]
@@ -169,7 +169,7 @@ def test_without_refs_texts_are_matched_in_order(ann, talk):
 
 
 @pytest.mark.parametrize("refs", [False, True])
-def test_a_message_that_was_matched_by_its_text_stays_stored_with_a_receipt(talk, refs):
+def test_message_matched_by_text_is_reported_as_stored_until_it_is_erased(talk, refs):
     answer = talk.begin_turn("Tea?").finish("Green.")
     history = hold("Tea?", "Green.", refs=refs)
     assert sync(talk, history, store=refs) == ["stored", "stored"]

@@ -36,7 +36,6 @@ class Party(NamedTuple):
     v2: Http
 
     def send(self, method: str, path: str, body: Any = None, **options: Any) -> httpx.Response:
-        """Send a request to the API of the path."""
         return (self.v2 if path.startswith("/api/") else self.v1).send(method, path, body, **options)
 
 
@@ -77,7 +76,6 @@ def _path(route: str, ids: dict[str, str]) -> str:
 
 
 def _read_state(party: Party, ids: dict[str, str]) -> list[Any]:
-    """Read all of a party's data."""
     space = f"/api/v2/memory/{ids['space']}/"
     session = f"{space}sessions/{ids['session']}/"
     found = [party.v2.get(path).json() for path in (space, f"{space}sessions/", session, f"{session}events/")]
@@ -87,7 +85,7 @@ def _read_state(party: Party, ids: dict[str, str]) -> list[Any]:
 
 
 STRANGERS: dict[str, Callable[[Server, str], tuple[tuple[str, str], tuple[str, str]]]] = {}
-"""Functions that return the /v1 and /api/v2 tokens of an owner and a stranger, by name."""
+"""Named factories that return /v1 and /api/v2 tokens for the data's owner and for an unauthorized caller."""
 
 
 def _stranger(make: Callable[[Server, str], tuple[tuple[str, str], tuple[str, str]]]) -> None:
@@ -130,7 +128,7 @@ def _the_provider_of_the_owner(server: Server, tenant: str) -> tuple[tuple[str, 
 
 @pytest.fixture(params=sorted(STRANGERS))
 def parties(request: pytest.FixtureRequest, server: Server, tenant: str) -> Iterator[tuple[Party, Party]]:
-    """Return an owner and a stranger."""
+    """Return the data's owner and an unauthorized caller."""
     mine, theirs = STRANGERS[request.param](server, tenant)
     with _party(server, *mine) as owner, _party(server, *theirs) as stranger:
         yield owner, stranger
@@ -148,16 +146,16 @@ def _operations(party: Party) -> list[tuple[str, str, Any]]:
 
 
 def test_guarantee_8_a_foreign_id_looks_like_an_unknown_id(parties: tuple[Party, Party]) -> None:
-    """Every route with an id returns the same 404 for both, and changes nothing."""
+    """Another tenant's id and an unknown id produce the same 404 on every route, and nothing is changed."""
     owner, stranger = parties
     ids = _create_data(owner)
     before = _read_state(owner, ids)
     unknown_ids = {name: _make_unknown_id(value) for name, value in ids.items()} | {"sequence": "0"}
     tried = 0
     for method, route, body in _operations(owner):
-        if "{" not in route or "{name}" in route:  # Any caller can use any name: see `_check_memories`.
+        if "{" not in route or "{name}" in route:  # Names are scoped to the caller: see `_check_memories`.
             continue
-        if route == "/people/{user}/import":  # It accepts any user name: see `test_foreign_credentials`.
+        if route == "/people/{user}/import":  # Imports accept any user name: see `test_foreign_credentials`.
             continue
         query = "?conversation=g&agent=a&user=i" if (method, route) == ("DELETE", "/messages/{id}") else ""
         if (method, route) == ("DELETE", "/events/{sequence}"):
@@ -177,8 +175,10 @@ def _make_unknown_id(identifier: str) -> str:
     return identifier[:-6] + uuid.uuid4().hex[:6]
 
 
-def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[Party, Party], tenant: str) -> None:
-    """This covers lists, counts, filters, searches, the policy, and equal keys."""
+def test_guarantee_8_routes_without_ids_leak_nothing_to_other_callers(
+    parties: tuple[Party, Party], tenant: str
+) -> None:
+    """Covers lists, counts, filters, searches, the retention policy, and identical keys."""
     owner, stranger = parties
     ids = _create_data(owner)
     before = _read_state(owner, ids)
@@ -230,7 +230,7 @@ def test_guarantee_8_routes_without_ids_show_a_stranger_nothing(parties: tuple[P
 
 
 def _check_recall(owner: Party, stranger: Party) -> set[tuple[str, str]]:
-    """Check that a stranger can neither recall nor undo the owner's message."""
+    """Check that an unauthorized caller can neither recall nor undo the owner's message."""
     scope = {"agent": "a", "user": "i"}
     question, chat = scope | {"query": "treasure"}, scope | {"conversation": "g"}
     reads = {"/messages/search": question, "/context": question, "/undo/preview": chat}
@@ -250,7 +250,7 @@ def _check_recall(owner: Party, stranger: Party) -> set[tuple[str, str]]:
 
 
 def _check_memories(stranger: Party) -> set[tuple[str, str]]:
-    """Check that the stranger finds none of the owner's memories, and can use the same key."""
+    """Check that an unauthorized caller cannot find the owner's memories, but can reuse their keys."""
     assert stranger.v1.get("/memories").json() == {"items": [], "next": None}
     search = {"agent": "a", "user": "i", "query": "Where is the treasure?"}
     assert stranger.v1.post("/memories/search", search).json() == {"items": [], "missing": 0}

@@ -13,7 +13,6 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 CITIES = ("Berlin", "Lisbon", "Rome")
-"""Where a user has lived, oldest first."""
 
 
 @pytest.fixture
@@ -48,7 +47,7 @@ def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, lang
     talk.delete_message(small_talk.id)
     assert memory.list() == memory.list(retired=True) == []
 
-    # The remaining message is unread again.
+    # The remaining message is queued for learning again.
     assert talk.estimate_learning().messages == 1
     assert texts(talk.learn(instructions="Note drinks.").added) == ["I like tea."]
     last_request = language_model.asked[-1][1]
@@ -72,7 +71,7 @@ def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_mod
     ],
 )
 def test_the_latest_remaining_city_is_current(memory, ways):
-    """The conversations about three moves are undone or erased in every order, and then the undos are reversed."""
+    """A user moves three times. The conversations are undone or erased in every order, then the undos are reversed."""
     for user, order in enumerate(permutations(CITIES)):
         for city in CITIES:
             talk = memory.conversation(city, user=user)
@@ -100,7 +99,7 @@ def test_undoing_a_writer_restores_the_context_and_lists_the_affected_answers(le
     def recall():
         return memory.context("account tea city", user="ann")
 
-    def answer(given):  # to somebody else, so that it is not recalled for Ann
+    def answer(given):  # stored under another user, so that it is not recalled for Ann
         return memory.conversation("help", user="clerk").add("assistant", "Done.", given=given).id
 
     account = memory.add("The account is 1111.", user="ann", key="account", metadata={"checked": True})
@@ -109,7 +108,7 @@ def test_undoing_a_writer_restores_the_context_and_lists_the_affected_answers(le
     before = recall()
     answer(before)
 
-    # A rogue writer changes all three memories, adds one, and says something that is then learned.
+    # A malicious writer changes all three memories, adds a fourth, and plants a message that is then learned.
     credential = learning_server.operate("tokens", "create", "--tenant", tenant)
     with Memory(learning_server.url, token=credential["token"]) as rogue:
         rogue.add("The account is 6666.", user="ann", key="account")
@@ -119,7 +118,7 @@ def test_undoing_a_writer_restores_the_context_and_lists_the_affected_answers(le
         rogue.conversation("bad", user="ann").add("user", "My city is Atlantis.")
     memory.conversation("bad", user="ann").learn()
 
-    # One memory is corrected by hand. Two answers are given the rogue's data, and a third only that correction.
+    # Correct one memory by hand. Two answers use the malicious data, and a third uses only the corrected memory.
     memory.update(trip.id, text="Plans two trips.")
     misled = [answer(recall()), answer(memory.search("account", user="ann", limit=1))]
     answer(memory.search("trips", user="ann", agent="planner"))
@@ -138,7 +137,7 @@ def test_undoing_a_writer_restores_the_context_and_lists_the_affected_answers(le
     assert "still valid" in plan.warnings[0]
     assert "6666" in recall().text
 
-    # Applying it reverts all but the corrected memory, and is idempotent.
+    # Applying the plan reverts everything except the corrected memory, and is idempotent.
     done = plan.apply()
     assert (done.id, done.changes, done.answers) == (plan.id, plan.changes, plan.answers)
     assert sorted(recall().text.splitlines()) == sorted(before.text.splitlines())

@@ -28,7 +28,6 @@ def program_of(server: Server, tenant: str) -> str:
 class TestServer(Remembers):
     @pytest.fixture(params=["sync", "async"])
     def memory(self, request: pytest.FixtureRequest, small_server: Server, tenant: str) -> Iterator[Any]:
-        """Return a memory of a fresh tenant."""
         found = opened(request.param, small_server.url, token=program_of(small_server, tenant))
         yield found
         found.close()
@@ -107,7 +106,7 @@ def _put(url: str, token: str, n: int) -> list[str]:
 def test_guarantee_4_concurrent_puts_of_one_key_leave_one_memory_with_gapless_versions(
     small_server: Server, tenant: str
 ) -> None:
-    """Each put is either rejected or in the history."""
+    """Every accepted write appears in the memory's history."""
     token = program_of(small_server, tenant)
     with ProcessPoolExecutor(8) as processes:
         putting = [processes.submit(_put, small_server.url, token, n) for n in range(8)]
@@ -123,7 +122,7 @@ def test_guarantee_4_concurrent_puts_of_one_key_leave_one_memory_with_gapless_ve
 def test_an_imported_procedure_is_recalled_whole_and_stays_retired(
     runtime: Runtime, tenant: str, tmp_path: Path
 ) -> None:
-    """A second import changes nothing, and a new paragraph beside the retired steps does not bring them back."""
+    """Importing again changes nothing, and adding a paragraph to the page does not restore the retired steps."""
     steps = "<Steps>\n<Step>\nFreeze it.\n</Step>\n<Step>\nPhone us.\n</Step>\n</Steps>\n"
     page = tmp_path / "Lost card.mdx"
 

@@ -52,7 +52,7 @@ def live(open_place, seed, steps=45):
 
 
 def correct(place, user, dice):
-    """Erase or undo one item. Equal seeds choose the same item in both places."""
+    """Erase or undo a random item. The same seed selects the same item in the source and the destination."""
     memory = place.memory
     export = group_by_agent(memory.export(user=user))
     undos = list(dict.fromkeys(row["undo"] for row in export["messages"] if row.get("withdrawn")))
@@ -104,7 +104,7 @@ def test_a_random_person_moves_whole(open_place, language_model, monkeypatch, se
         assert_same(new.memory.export(user=name), old.memory.export(user="ann"))
 
 
-def test_a_server_imports_the_deepest_body_that_it_has_accepted(open_place):
+def test_event_body_at_the_nesting_limit_can_be_imported(open_place):
     memory, body = open_place().memory, {}
     for _ in range(98):
         body = {"a": body}
@@ -114,7 +114,7 @@ def test_a_server_imports_the_deepest_body_that_it_has_accepted(open_place):
     assert [event.body for event in memory.session("deep", user="anna").events()] == [body]
 
 
-def test_a_newer_export_completes_an_older_one(open_place):
+def test_importing_a_newer_export_adds_the_missing_data(open_place):
     old, life = live(open_place, 100, steps=20)
     new = open_place()
     new.memory.import_person(old.memory.export(user="ann"))
@@ -165,7 +165,7 @@ def test_an_import_cannot_exceed_the_rights_of_its_caller(open_place):
 
 
 @pytest.mark.parametrize("extraction", ["due", "done"])
-def test_an_import_keeps_an_extraction_due_or_done(small_server, tenant, extraction):
+def test_import_preserves_the_extraction_status(small_server, tenant, extraction):
     strategy = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
     event = {"sequence": 3, "body": {"content": "Hello"}, "type": "message", "emitter": {"type": "user", "id": "ann"}}
     session = {"id": "b", "space": "a", "participants": ["ann"], "lifecycle_strategies": [strategy], "events": [event]}

@@ -32,7 +32,7 @@ def test_guarantee_8_only_the_tokens_own_tenant_is_accepted(server, tenant, caps
 
 
 def test_nothing_is_written_to_a_server_that_ignores_the_tenant(server, tenant, monkeypatch):
-    """This can be an older server, or one behind a proxy that drops the header."""
+    """An older server may ignore the tenant header, or a proxy may drop it."""
     token = server.token(tenant, "ann")
     send = httpx2.Client.send
 

@@ -47,7 +47,6 @@ def live(http: Http, after: str) -> Iterator[Iterator[tuple[str, Any]]]:
 
 
 def texts(entries: list[Any]) -> list[str]:
-    """Return the texts in these feed entries."""
     return [change["after"] for one in entries for change in one["changes"] if change["field"] == "content"]
 
 
@@ -98,7 +97,7 @@ def test_guarantee_7_an_erasures_progress_can_be_followed_to_completion(officer:
 
 
 def test_guarantee_7_a_receipt_proves_an_erasure_only_once_nothing_remains(officer: Http) -> None:
-    """It names the actor, and reports the commands that are still stored. Other tenants cannot get it."""
+    """The receipt identifies the requester and lists commands that are still stored. Other tenants cannot fetch it."""
     officer.post("/memories", {"user": "ann", "agent": "bot", "text": "secret"})
     history = officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"]
     assert texts(history) == ["secret"]
@@ -147,5 +146,4 @@ def test_a_write_updates_the_last_use_of_its_token(officer: Http, small_server: 
     "query", ["before=x", "after=-1", "before=1&after=1", "what=nothing", "limit=0", "find=" + "x" * 201]
 )
 def test_a_malformed_change_query_returns_400(officer: Http, query: str) -> None:
-    """The error names the mistake."""
     assert officer.get(f"/audit/changes?{query}").status_code == 400

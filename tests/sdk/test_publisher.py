@@ -20,13 +20,12 @@ CHAT = Path(__file__).parents[2] / "examples" / "chat.txt"
 
 
 def made(outcome: Outcome) -> str:
-    """Return the id of the item that a command created."""
     assert isinstance(outcome.result, Accepted), outcome
     return outcome.result.facts[0].subject
 
 
 def bearer(server: Server, tenant: str) -> tuple[str, str, str]:
-    """Return a client's id, secret and a token of it."""
+    """Create a client, and return its id, secret and access token."""
     client = server.client(tenant)
     form = {"grant_type": "client_credentials", "client_id": client.id, "client_secret": client.secret}
     answer = httpx.post(f"{server.url}/oauth/token", data=form, trust_env=False)
@@ -78,7 +77,7 @@ def test_guarantee_8_a_publisher_cannot_access_another_tenant(server: Server, te
 def test_the_command_line_publishes_over_http(
     server: Server, tenant: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It reads the credential files that the operator's commands print, and picks the right one for each command."""
+    """`publish` reads the credential files created by the operator, and selects the right one for each command."""
     credentials = []
     for name, made in (
         ("client", server.operate("clients", "create", "--tenant", tenant)),

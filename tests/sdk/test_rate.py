@@ -27,9 +27,9 @@ def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 
 
 def test_datarobots_client_retries_after_429_and_loses_nothing(slow: Server, tenant: str) -> None:
-    """It honours `Retry-After` even for POST, so ten writes make ten events, in order."""
+    """The SDK honours `Retry-After` even for POST requests, so ten writes create ten events in order."""
     with warnings.catch_warnings():
-        # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.
+        # The SDK's retry configuration is deprecated in urllib3. Any other warning is an error.
         warnings.filterwarnings("ignore", "Using an empty collection for 'allowed_methods'", FutureWarning)
         client = Client(token=slow.token(tenant), endpoint=f"{slow.url}/api/v2", enable_api_consumer_tracking=False)
         try:
@@ -45,7 +45,7 @@ def test_datarobots_client_retries_after_429_and_loses_nothing(slow: Server, ten
 
 
 def test_saps_client_raises_429_with_the_retry_delay(slow: Server, tenant: str) -> None:
-    """This SDK does not retry, so the message must say how long to wait."""
+    """SAP's SDK does not retry, so the error message must include the retry delay."""
     credentials = slow.client(tenant)
     config = AgentMemoryConfig(
         base_url=slow.url,

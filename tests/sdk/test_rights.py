@@ -113,7 +113,7 @@ def test_guarantee_8_two_users_of_a_tenant_cannot_see_each_others_data(small_ser
                 for kind in ("memories", "messages"):
                     assert client.get(f"/v1/{kind}?$count=true{query}").json()["@odata.count"] == count
             assert len(client.post("/v1/memories/search", search).json()["value"]) == count
-            assert client.get("/api/v2/memory/").json()["total"] == 2 * count  # one is for named sessions
+            assert client.get("/api/v2/memory/").json()["total"] == 2 * count  # an extra space holds the named sessions
             owner = {"kind": "owner", "agentID": "a", "invokerID": "ann"}
             assert (client.post("/v1/admin/erasures/preview", owner).status_code == 200) is (count == 1)
         assert bob.post("/v1/memories", text).status_code == 403

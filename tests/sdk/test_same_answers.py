@@ -67,12 +67,11 @@ async def program(memory: AsyncMemory) -> list[Any]:
 
 
 async def told(*where: Any, **how: Any) -> list[Any]:
-    """Run the program on a folder or a server."""
     async with AsyncMemory(*where, **how) as memory:
         return await program(memory)
 
 
-def test_the_same_program_gives_the_same_answers(
+def test_folder_and_server_return_identical_results(
     small_server: Server, tenant: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = small_server.operate("tokens", "create", "--tenant", tenant)["token"]

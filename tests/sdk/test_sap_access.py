@@ -61,7 +61,7 @@ def test_the_sdk_reports_wrong_credentials(server: Server, tenant: str, sap_clie
 def test_a_token_is_fetched_once_and_used_for_every_call(
     sap: AgentMemoryClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`expires_in` is long enough for the SDK to keep its token."""
+    """`expires_in` is long enough for the SDK to cache the token."""
     fetched = _count_fetches(monkeypatch)
     for _ in range(5):
         sap.count_memories()
@@ -115,7 +115,7 @@ def test_a_401_makes_the_sdk_fetch_a_new_token_and_retry_once(
         old_token = token_of(server, Credentials(name, config.client_secret))
         server.operate("clients", "revoke", name)
         config.client_secret = server.client(tenant, "--id", name).secret
-        client.add_memory("a", "i", "after another rotation")  # 401, a new token, and the POST once more
+        client.add_memory("a", "i", "after another rotation")  # gets a 401, fetches a new token, and retries the POST
         assert len(fetched) == 1
         assert client.count_memories() == 2
         with Http(server.url, bearer(old_token)) as http:
@@ -256,7 +256,7 @@ def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
 
 
 def test_the_host_selects_the_tokens_tenant(server: Server, tenant: str) -> None:
-    """The zone, an IP address or a single label selects the provider. Any other label selects a subscriber."""
+    """The identity zone, an IP address or a single-label host selects the provider. Other hosts select a subscriber."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     with Http(server.url, bearer(token_of(server, credentials, "acme.example.com"))) as acme:
         acme.post("/v1/memories", {"agentID": "a", "invokerID": "i", "content": "of acme"})
@@ -294,7 +294,6 @@ def _count(server: Server, token: str) -> int:
 
 
 def test_no_auth_mode_works_with_and_without_credentials(open_server: Server, sap_clients: Clients) -> None:
-    """A client without a token URL raises after close()."""
     config = AgentMemoryConfig(base_url=open_server.url)
     client = create_client(config=config, access_strategy=AccessStrategy.PROVIDER)
     made = client.add_memory("a", "i", "hello there")

@@ -73,7 +73,7 @@ def test_similarities_and_ranks_equal_those_of_brute_force(sap: AgentMemoryClien
 
 
 def test_similarities_are_close_to_those_of_sentence_transformers(pytorch: None, sap: AgentMemoryClient) -> None:
-    """Our model is quantized, so they differ in the second digit."""
+    """The ONNX model is quantized, so its similarities differ in the second decimal place."""
     model = SentenceTransformerEmbedder(DEFAULT_MODEL)._model
     texts, queries = (model.encode(list(part), normalize_embeddings=True) for part in (TEXTS, QUERIES))
     for text in TEXTS:

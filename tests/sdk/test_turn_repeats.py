@@ -74,7 +74,7 @@ def test_a_regeneration_replaces_the_answer_once_the_new_one_is_stored(talk):
     assert talk.regenerate(new.id, idempotency_key="3").finish("A pie.") == talk.messages()[3]
 
 
-def test_a_key_regenerates_only_one_answer(talk):
+def test_idempotency_key_cannot_be_reused_to_regenerate_another_answer(talk):
     tea, cake = (talk.begin_turn(question).finish("Yes.") for question in ("Tea?", "Cake?"))
     waiting = talk.regenerate(tea.id, idempotency_key="1")
     talk.regenerate(cake.id, idempotency_key="1").finish("No.")
@@ -103,14 +103,14 @@ def test_of_two_concurrent_regenerations_the_later_answer_is_kept(talk):
 
 
 @pytest.mark.parametrize("key", [None, "1"])
-def test_a_first_request_that_finishes_late_yields_to_the_regeneration(talk, key):
+def test_regenerated_answer_wins_if_the_original_request_finishes_late(talk, key):
     first = talk.begin_turn("Tea?", idempotency_key=key)
     new = talk.regenerate(first.question.id, idempotency_key="2").finish("Black.")
     assert first.finish("Green.") == new
     assert list_texts(talk) == ["Tea?", "Black."]
 
 
-def test_a_first_request_also_yields_to_a_regeneration_between_its_check_and_its_write(monkeypatch):
+def test_regenerated_answer_wins_a_race_with_the_original_write(monkeypatch):
     read_regenerated = pairs.read_regenerated
 
     async def miss_once(*_):
@@ -125,7 +125,7 @@ def test_a_first_request_also_yields_to_a_regeneration_between_its_check_and_its
         assert list_texts(talk) == ["Tea?", "Black."]
 
 
-def test_an_answer_is_replaced_by_its_own_id_even_in_a_retry(server, tenant, talk):
+def test_replacing_an_answer_by_id_is_idempotent(server, tenant, talk):
     old = talk.begin_turn("Tea?").finish("Green.")
     token = server.operate("tokens", "create", "--tenant", tenant)["token"]
     with Http(server.url, {**bearer(token), "Idempotency-Key": "1"}) as http:
@@ -135,7 +135,7 @@ def test_an_answer_is_replaced_by_its_own_id_even_in_a_retry(server, tenant, tal
     assert list_texts(talk) == ["Tea?", "Black."]
 
 
-def test_a_retry_whose_answer_is_gone_is_rejected_before_the_model_call(talk):
+def test_retry_is_rejected_before_the_model_call_if_its_answer_was_removed(talk):
     talk.begin_turn("Tea?", idempotency_key="1")
     turn = talk.begin_turn("Tea?", idempotency_key="1")
     talk.delete_message(turn.finish("Green.").id)
@@ -165,7 +165,7 @@ def test_a_retry_completes_an_interrupted_regeneration(monkeypatch):
 
 
 @pytest.mark.parametrize("by_question", [False, True])
-def test_an_earlier_answer_that_was_added_without_a_turn_is_regenerated_in_its_place(talk, by_question):
+def test_answer_added_outside_a_turn_is_regenerated_in_place(talk, by_question):
     texts = ["Welcome!", "Tea?", "Green.", "Cake?", "Yes."]
     added = talk.add_many([{"role": "user" if "?" in text else "assistant", "text": text} for text in texts])
     turn = talk.regenerate(added[1 if by_question else 2].id, threshold=0)
@@ -176,7 +176,7 @@ def test_an_earlier_answer_that_was_added_without_a_turn_is_regenerated_in_its_p
         talk.regenerate(added[0].id)
 
 
-def test_a_hold_keeps_the_old_answer_out_of_prompts(server, tenant, talk):
+def test_replaced_answer_under_a_legal_hold_is_kept_but_excluded_from_prompts(server, tenant, talk):
     old = talk.begin_turn("Tea?").finish("Green.")
     admin = server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")["token"]
     with Http(server.url, bearer(admin)) as http:
@@ -200,7 +200,7 @@ def test_a_regeneration_brings_back_nothing_that_was_undone_or_erased(memory, ta
     assert memory.people() == []
 
 
-def test_an_imported_answer_still_names_its_question(memory, talk):
+def test_imported_answer_stays_linked_to_its_question(memory, talk):
     france, spain = talk.begin_turn("France?"), talk.begin_turn("Spain?")
     spain.finish("Madrid.")
     france.finish("Paris.")
@@ -210,7 +210,7 @@ def test_an_imported_answer_still_names_its_question(memory, talk):
     assert copy.regenerate(last_stored.id).question.text == "France?"
 
 
-def test_a_folder_regenerates_with_asyncio():
+def test_async_client_can_regenerate_an_answer_in_embedded_mode():
     async def chat():
         async with AsyncMemory(":memory:", model="hashing") as memory:
             talk = memory.for_user("ann").conversation("chat")

@@ -33,7 +33,7 @@ PUBLIC_CALLS = [
     for name, _ in inspect.getmembers(kind, inspect.isfunction)
     if not name.startswith("_")
 ]
-"""The asynchronous client sends the same requests."""
+"""Only the sync client is listed, because the async client sends the same requests."""
 EXCUSED_CALLS = {
     "Memory": "answers conversations export get get_message history iterate origin people preview_retention receipt"
     " retention wait_indexed wait_visible",
@@ -138,7 +138,7 @@ def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
 # ---- the test itself -------------------------------------------------------------------------------------------------
 
 
-def test_every_writing_call_is_covered_by_a_row(called):
+def test_every_public_write_method_is_covered_by_an_example(called):
     missing = [(kind, name) for kind, name in PUBLIC_CALLS if (kind, name) not in called]
     assert not [f"{kind.__name__}.{name}" for kind, name in missing if name not in EXCUSED_CALLS[kind.__name__].split()]
 
@@ -147,15 +147,15 @@ def test_every_row_has_an_example():
     assert {step.row for story in EXAMPLES.values() for step in parse_story(story)} == ROWS.keys()
 
 
-def test_every_adapter_is_a_reader_and_every_reader_shows_something(engine, called):
+def test_every_adapter_is_covered_and_every_reader_returns_data(engine, called):
     names = [module.name for module in pkgutil.iter_modules(integrations.__path__) if not module.name.startswith("_")]
     assert not [name for name in names if f"mnemolog.integrations.{name} " not in inspect.getsource(adapters)]
 
     showing = {reader for outcome in engine.outcomes.values() for reader, words in outcome.shown.items() if words}
-    assert READERS.keys() - showing == {"statements"}  # It has a test of its own.
+    assert READERS.keys() - showing == {"statements"}  # This reader is covered by a separate test.
 
 
-def test_every_known_limit_still_occurs(engine):
+def test_every_known_limitation_is_still_reproducible(engine):
     """An obsolete limit could hide a new fault."""
     breaches = engine.play(parse_story(limit.example) for limit in LIMITS)
     require_no_breach(breaches)
@@ -173,7 +173,7 @@ def test_every_known_limit_still_occurs(engine):
         (Law.REPEAT, "a=written", "add", lambda memory, text, user, **_: memory.add_many([{"text": text}], user=user)),
     ],
 )
-def test_a_planted_fault_is_found(learner_url, monkeypatch, law, story, method, fault):
+def test_injected_fault_is_detected(learner_url, monkeypatch, law, story, method, fault):
     monkeypatch.setattr(client.Memory, method, fault)
     breaches = Engine(partial(FolderStore, learner_url)).play([parse_story(story)])
     assert law in {breach.law for breach in breaches if not find_limit(breach)}

@@ -79,7 +79,7 @@ def test_guarantee_2_an_accepted_commands_facts_are_written_atomically_and_exact
 
 
 def test_guarantee_3_a_repeat_within_the_window_gets_the_first_acceptance(seeds: range) -> None:
-    """This must hold across crashes, compaction and erasure."""
+    """Retries must be deduplicated across crashes, compaction and erasure."""
     assert_invariant("repeats", seeds)
 
 
@@ -98,7 +98,7 @@ def test_guarantee_9_committed_data_survives_any_crash(seeds: range) -> None:
 
 
 def test_every_readable_memory_is_found_by_search_and_nothing_else_has_a_vector(seeds: range) -> None:
-    """This must hold after the index is lost or a store is restored."""
+    """Search must stay complete after the index is lost or a store is restored."""
     assert_invariant("vectors", seeds)
 
 
@@ -163,8 +163,8 @@ def test_a_published_reply_is_withdrawn_if_and_only_if_it_is_late(seeds: range) 
     assert_invariant("late replies", seeds)
 
 
-def test_the_worlds_have_late_replies_after_edits_undos_and_erasures() -> None:
-    """Otherwise the test above could not fail."""
+def test_simulation_produces_late_replies_after_edits_undos_and_erasures() -> None:
+    """Without late replies in the simulation, the withdrawal test would pass vacuously."""
 
     async def list_causes(seed: int) -> set[str]:
         world = World(seed, None)

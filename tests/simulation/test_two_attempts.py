@@ -21,12 +21,12 @@ pytestmark = pytest.mark.simulation
 
 
 class Scenario(NamedTuple):
-    """The tools that the model of each attempt calls, in one reply. `refund` takes the key, and `mail` does not."""
+    """The tools that each attempt's model calls in a single reply. Only `refund` takes an idempotency key."""
 
     first: tuple[str, ...]
     second: tuple[str, ...]
     approval: str = ""
-    """The refund's approval comes "before" both attempts, or "with the second"."""
+    """When the refund is approved: "before" both attempts, or "with the second"."""
     may_crash: bool = False
 
 
@@ -104,7 +104,7 @@ class Shop:
         self.key = idempotency_key
         if not self.is_approved:
             raise Waiting
-        self.payments.add(idempotency_key)  # A provider pays once for each key.
+        self.payments.add(idempotency_key)  # The payment provider deduplicates by key.
         if self.scenario.may_crash and not self.has_crashed and self.schedule.choose([False, True]):
             self.has_crashed = True
             raise Crash
@@ -115,7 +115,7 @@ class Shop:
         return "Sent."
 
     def attempt(self, name):
-        """Return the words that the attempt has shown. Each attempt's model has its own wording."""
+        """Run one attempt and return the text that it streamed. Each attempt's model words its reply differently."""
 
         def ask_model(turn):
             tools = self.scenario.second if name == "second" else self.scenario.first
@@ -134,7 +134,7 @@ class Shop:
         return "".join(turn.stream(ask_model, {"refund": self.refund, "mail": self.mail}))
 
     def is_ready(self, name):
-        """The first attempt starts first, and a call can be approved only after it is requested."""
+        """Return whether an attempt may run. The second waits for the first to start, and to request any approval."""
         return name == "first" or bool(self.schedule.choices and (self.key or not self.scenario.approval))
 
     def play(self):

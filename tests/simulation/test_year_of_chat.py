@@ -18,7 +18,7 @@ DAYS = int(os.environ.get("SIMULATION_DAYS", "100"))
 
 @pytest.mark.parametrize(("seed", "days"), [(0, 16), pytest.param(3, DAYS, marks=pytest.mark.slow)])
 @pytest.mark.timeout(1_800)
-def test_every_prompt_of_a_year_is_fit_for_a_model(tmp_path, monkeypatch, seed, days):
+def test_prompts_stay_clean_over_a_simulated_year_of_chat(tmp_path, monkeypatch, seed, days):
     with models.serving() as model:
         monkeypatch.setenv("MNEMOLOG_EXTRACT_URL", model.reset().url)
         monkeypatch.setenv("MNEMOLOG_EXTRACT_MODEL", "scripted")

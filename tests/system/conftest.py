@@ -1,5 +1,3 @@
-"""Fixtures shared by the system tests."""
-
 from __future__ import annotations
 
 from collections.abc import Iterator

@@ -35,13 +35,12 @@ PARTITIONS = 4
 
 
 def ran(capsys: pytest.CaptureFixture[str], *arguments: str) -> tuple[int, str]:
-    """Run a command; return its exit code and what it printed."""
     code = main(["audit", *arguments])
     return code, capsys.readouterr().out
 
 
 @pytest.mark.timeout(600)
-def test_a_deployment_is_verified_signed_and_moved(
+def test_log_still_verifies_after_being_signed_and_moved(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The log moves from Kafka to a folder to new topics, and always matches the original signed heads."""
@@ -59,7 +58,7 @@ def test_a_deployment_is_verified_signed_and_moved(
     left = json.loads(Path("receipt.json").read_bytes())["left"]
     assert (left["commands"], left["views"]) == (1, 0), "the command topic keeps the text for its time"
     with monkeypatch.context() as auditor:
-        auditor.setenv("MNEMOLOG_REDIS", f"unix://{tmp_path}/absent")  # these commands need only the log
+        auditor.setenv("MNEMOLOG_REDIS", f"unix://{tmp_path}/absent")  # these commands must work without Redis
         assert "erased-fact" in ran(capsys, "show", erased)[1]
         assert ran(capsys, "replay", "--tenant", "acme", "--as-of", "2999-01-01")[0] == 0
         before, after = (len(ran(capsys, "usage", "--json")[1].splitlines()) for _ in range(2))
@@ -109,7 +108,7 @@ def test_a_changed_row_in_redis_is_found(
 
 
 def permit_reading_facts_only(cluster: Cluster) -> None:
-    """Allow everybody to read and describe the fact topic, and nothing else."""
+    """Set ACLs that only allow reading and describing the fact topic."""
 
     def grant(who: str, operation: ACLOperation, topic: str) -> ACL:
         pattern = ResourcePattern(ResourceType.TOPIC, cluster.prefix + topic)
@@ -145,7 +144,7 @@ async def witnessed(cluster: Cluster, topic: str) -> list[bytes]:
 def test_an_auditor_needs_only_read_access_to_sign(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The heads are written to a separate topic outside the deployment."""
+    """The signed heads are written to a separate topic outside the deployment."""
     monkeypatch.chdir(tmp_path)
     cluster = kafka.topics(PARTITIONS)
     witness = f"{cluster.prefix}witness"

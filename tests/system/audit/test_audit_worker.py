@@ -47,10 +47,10 @@ def wait(process: subprocess.Popen[bytes], held: Callable[[], bool], said: Path)
     assert process.poll() is None, said.read_text()
 
 
-def test_the_audit_worker_signs_what_is_written(
+def test_audit_worker_signs_new_facts(
     start: Callable[[], subprocess.Popen[bytes]], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The heads verify across a restart, and the last one covers the newest fact."""
+    """The chain of signed heads stays valid across a restart, and its last head covers the newest fact."""
     data, heads, said = tmp_path / "data", tmp_path / "heads", tmp_path / "worker.log"
 
     def slots() -> int:

@@ -15,7 +15,10 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def measure(tmp_path):
-    """LoCoMo's stand-in has two questions that one search answers. BEAM's has one that needs a look-up."""
+    """Return a benchmark runner with tiny datasets.
+
+    The two LoCoMo questions need one search, and BEAM's needs a lookup.
+    """
     beam = bench_data.make_beam_chat(3)
     hidden = beam["chat.json"][0]["turns"][0][0]["content"]
     beam["probing_questions/probing_questions.json"] = {"hidden": [{"question": "Thanks!", "rubric": [hidden, "?"]}]}
@@ -36,7 +39,7 @@ def grade(task, answer):
 
 
 def script_endpoint(query):
-    """Return a model that looks up `query` if it has no context, answers with all that it has, and grades by text."""
+    """Return a fake model that looks up `query` if it has no context, echoes its input, and grades by text matching."""
 
     def reply(request):
         messages = request.body["messages"]
@@ -58,18 +61,18 @@ def check_scores(output):
     assert rows["beam, calls"]["tool"] == "1.00"
 
 
-def test_an_endpoint_reads_and_judges_and_no_request_is_repeated_after_an_interruption(measure):
+def test_interrupted_benchmark_resumes_without_repeating_model_requests(measure):
     with serve_chat_model() as model:
         arguments = ("--runs", "none", "mnemolog", "tool", "--url", model.url, "--model", "reader", "--judge", "judge")
         reply = script_endpoint(measure.query)
         model.script = [reply] * 4 + [401] + [reply] * 50
         measure(*arguments, exit_code=1)
         check_scores(measure(*arguments))
-    # Nine answers, one call, and the request that has failed
+    # Nine answers, one tool call, and one failed request.
     assert sum(request.body["model"] == "reader" for request in model.requests) == 11
 
 
-def test_readers_and_judges_can_work_through_files(measure, tmp_path):
+def test_benchmark_can_exchange_tasks_and_replies_through_files(measure, tmp_path):
     arguments = ("--runs", "none", "mnemolog", "tool", "--readers", 1)
     for _ in ("reading", "reading after a call", "grading"):
         assert "open tasks" in measure(*arguments, exit_code=3)

@@ -24,7 +24,7 @@ PARTS = {
 
 
 @pytest.mark.parametrize("part", PARTS)
-def test_a_part_of_make_bench_stores_its_figures(part, tmp_path):
+def test_each_benchmark_part_stores_its_results(part, tmp_path):
     figure, constants = PARTS[part]
     figures = run_part(part, tmp_path, constants={f"bench.{part}.{name}": value for name, value in constants.items()})
     assert figures[figure] > 0
@@ -35,7 +35,7 @@ def test_the_relevance_benchmark_stores_a_score_for_each_kind_of_search(tmp_path
     assert 0 < figures["tuning: by words"] <= 1
 
 
-def test_the_turns_benchmark_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
+def test_turns_benchmark_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
     constants = {
         "bench.__main__.GROUPS": ["messages", "memories"],
@@ -54,7 +54,7 @@ def test_the_peers_benchmark_stores_a_ratio_for_each_peer(tmp_path):
     assert all(figures["1"]["search"][peer]["cpu ratio"] > 0 for peer in ("chromadb", "mem0"))
 
 
-def test_retention_prints_a_figure_for_each_erasure():
+def test_retention_benchmark_prints_a_figure_for_each_erasure():
     output = run_benchmark("bench.retention", "--memories", 200, constants={"bench.retention._USUAL": 0.2})
     assert "a session of 400 events" in output
     assert "a space of 2 sessions" in output
@@ -76,7 +76,7 @@ def test_the_rewrites_benchmark_prints_a_line_for_each_phase():
     assert output.count(" 0 failed") == 3
 
 
-def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
+def test_throughput_benchmark_prints_a_rate_for_each_number_of_callers(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
     sizes = ("--callers", 1, 2, "--messages", 4, "--turns", 2)
     output = run_benchmark("bench.throughput", tmp_path / "locomo.json", *sizes, model="hashing")

@@ -1,4 +1,4 @@
-"""The benchmarks of recall, echoes, learning and masking run on tiny data, and find what was planted in it."""
+"""The recall, echo, learning and masking benchmarks run on tiny datasets and find the planted examples."""
 
 import json
 import re
@@ -17,12 +17,12 @@ def read_counts(output):
     return {label: (int(part), int(total)) for label, part, total in re.findall(r"(.+): (\d+) of (\d+)", output)}
 
 
-def test_cache_marks_make_the_route_and_a_window_cheaper_without_losing_the_evidence(tmp_path):
+def test_cache_breakpoints_reduce_cost_without_losing_evidence(tmp_path):
     beam = bench_data.make_beam_chat(1)
     beam["chat.json"][0]["turns"][0][1]["content"] = "More on that. " * 100
     write_files(tmp_path / "beam" / "2", beam)
     locomo = bench_data.make_locomo()
-    sessions = locomo[5]["conversation"]  # A second session asks about the first, so that its turns have a context.
+    sessions = locomo[5]["conversation"]  # The second session refers to the first, so its turns recall context.
     sessions["session_2"] = [{**turn, "dia_id": "D2", "text": f"And {turn['text']}?"} for turn in sessions["session_1"]]
     sessions["session_2_date_time"] = sessions["session_1_date_time"]
     write_files(tmp_path, {"locomo.json": locomo})
@@ -35,7 +35,7 @@ def test_cache_marks_make_the_route_and_a_window_cheaper_without_losing_the_evid
         assert row["Evidence"] == 1
 
 
-def test_the_shared_benchmark_finds_a_quoted_rule_and_loses_no_personal_evidence(tmp_path):
+def test_shared_memory_benchmark_finds_rules_and_personal_evidence(tmp_path):
     rules, said = {str(number): make_sentence() for number in range(5)}, make_sentence()
     turn = {"dia_id": "D1:1", "speaker": "Ann", "clean_text": said, "date_time": "29.12.2023, 00:51:12"}
     chat = {"session_1": [turn], "qa": [{"question": f"{said[:-1]}?", "evidence": ["D1:1"]}]}
@@ -54,7 +54,7 @@ def test_the_shared_benchmark_finds_a_quoted_rule_and_loses_no_personal_evidence
     assert [float(rows[f"{corpus}: personal evidence"]["On"]) for corpus in ("LoCoMo", "REALTALK")] == [1, 1]
 
 
-def test_recall_finds_the_evidence_in_locomo_and_a_quoted_preference(tmp_path):
+def test_recall_benchmark_finds_locomo_evidence_and_a_quoted_preference(tmp_path):
     stated = make_sentence()
     files = {
         "locomo": bench_data.make_locomo()[:6],
@@ -72,13 +72,13 @@ def test_recall_finds_the_evidence_in_locomo_and_a_quoted_preference(tmp_path):
     assert figures["tokens for small talk"] == 0
 
 
-def test_recall_finds_a_quoted_turn_of_beam(tmp_path):
+def test_recall_benchmark_finds_a_quoted_turn_in_beam(tmp_path):
     write_files(tmp_path / "2", bench_data.make_beam_chat(3))
     figures = json.loads(run_benchmark("bench.recall.__main__", tmp_path, model="hashing"))
     assert figures["mnemolog, 10 hits: evidence"] == 1
 
 
-def test_the_questions_benchmark_counts_a_missed_overview_and_a_found_booking(tmp_path):
+def test_questions_benchmark_counts_misses_and_hits(tmp_path):
     resolution = {"Value": {"FutureResolution": {"date": "2019-03-02"}}}
     case = {
         "Input": "I leave tomorrow",
@@ -122,13 +122,13 @@ def test_the_echoes_benchmark_reports_each_group_and_misses_no_literal_echo(tmp_
     assert rows["LoCoMo"]["Innocent, taken"].startswith("0.0 % of")
 
 
-def test_learning_counts_the_facts_of_both_speakers(tmp_path):
+def test_learning_benchmark_counts_facts_from_both_speakers(tmp_path):
     bench_data.write_repository(tmp_path / "LoCoMo", {"data/locomo10.json": bench_data.make_locomo(4)})
     output = run_benchmark("bench.learning.__main__", tmp_path, "--measure", "guards")
     assert {"own facts, kept: 5", "foreign facts: 5", "foreign facts, kept: 0"} <= set(output.splitlines())
 
 
-def test_learning_asks_a_model_about_each_pair(tmp_path):
+def test_learning_benchmark_evaluates_pairs_with_a_model(tmp_path):
     with models.serving() as model:
         options = ("--measure", "pairs", "--url", model.reset().url, "--model", "small")
         output = run_benchmark("bench.learning.__main__", tmp_path, *options, exit_codes=(0, 1))
@@ -141,7 +141,7 @@ def test_the_hook_benchmark_replays_the_newer_transcript_and_finds_the_rules(tmp
     assert (figures["prompts"], figures["rules"]) == (2, 1)
 
 
-def test_masking_misses_no_hexadecimal_key_and_changes_no_message(tmp_path):
+def test_masking_benchmark_detects_hex_keys_without_changing_other_messages(tmp_path):
     files = {"settings/shop": "API_KEY=\nPORT=8080\n", "transcripts/0": bench_data.make_transcript(0, 1)}
     write_files(tmp_path, files)
     output = run_benchmark("bench.masking", tmp_path / "settings", tmp_path / "transcripts", "--half", "tuning")
@@ -149,7 +149,7 @@ def test_masking_misses_no_hexadecimal_key_and_changes_no_message(tmp_path):
     assert (counts["missed: a secret's name, hexadecimal"], counts["changed: messages"]) == ((0, 5), (0, 2))
 
 
-def test_masking_in_other_languages_misses_no_german_password(tmp_path):
+def test_multilingual_masking_benchmark_detects_german_passwords(tmp_path):
     wheel = bench_data.write_translations(tmp_path / "django.whl", "de", {"Password": "Passwort", "February": "Feber"})
     output = run_benchmark("bench.masking_languages", wheel, constants={"bench.masking_languages._LANGUAGES": ["de"]})
     assert read_counts(output)["missed: a password in ASCII"] == (0, 5)

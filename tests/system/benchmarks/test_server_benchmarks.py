@@ -27,7 +27,7 @@ def test_the_turns_benchmark_prints_the_memory_use_of_a_gateway(tmp_path):
 
 
 def test_the_kafka_size_benchmark_reports_each_goal():
-    # Fixed costs outweigh so few messages, so a goal may be missed.
+    # Fixed costs dominate with so few messages, so the benchmark may miss a goal.
     output = run_benchmark(
         "bench.kafka_size", 100, "--starved", 0, constants={"bench.kafka_size._GETS": 2}, exit_codes=(0, 1)
     )
@@ -35,7 +35,7 @@ def test_the_kafka_size_benchmark_reports_each_goal():
     assert "100 messages; all processes took" in output
 
 
-def test_the_pipeline_prints_each_part(request):
+def test_pipeline_benchmark_reports_every_stage(request):
     from bench.pipeline.__main__ import PEER_PACKAGES
 
     require_peers(PEER_PACKAGES, "kafka-peers")

@@ -1,4 +1,4 @@
-"""The benchmark of tool steps runs on tiny traces, and finds what was planted in them."""
+"""The tool-step benchmark runs on tiny traces and finds the planted values."""
 
 import json
 
@@ -9,7 +9,7 @@ from tests.support.benchmarks import read_table, run_benchmark
 pytestmark = pytest.mark.system
 
 
-def test_the_steps_benchmark_finds_an_earlier_result_id_in_the_prompt_and_its_retry(tmp_path):
+def test_steps_benchmark_finds_earlier_tool_results_in_prompts_and_retries(tmp_path):
     calls = [("c1", {}, "Booking\nZX-8812"), ("c2", {"booking": "ZX-8812"}, "Cancelled.")]
     airline = [{"role": "user", "content": "Cancel my booking."}]
     session = [{"type": "user", "uuid": "q", "message": {"content": "Cancel my booking."}}]

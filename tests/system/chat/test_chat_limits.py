@@ -73,7 +73,7 @@ def test_an_endless_model_reply_is_cut_off_and_counted_as_a_model_failure(serve,
     assert not find_files(tmp_path, KEY.encode())
 
 
-def test_a_history_without_a_cache_mark_is_counted_and_an_unreadable_answer_is_logged(serve, model, tmp_path):
+def test_missing_cache_control_is_counted_and_unreadable_answers_are_logged(serve, model, tmp_path):
     history = [{"role": role, "content": "Tea?"} for role in ("user", "assistant", "user")]
     model.script.append(lambda request: request.reply(b'{"answer": "Green."}'))
     with serve() as (http, _):
@@ -110,7 +110,7 @@ def test_long_uncached_turns_are_logged_once_for_each_model(serve, model, tmp_pa
     assert re.findall(r"the model '(.+)' report no cached", log) == ["uncached", "also-uncached"]
 
 
-def test_slow_models_block_nobody_and_their_answers_survive_a_shutdown(serve, model):
+def test_slow_model_calls_do_not_block_other_requests_and_finish_during_shutdown(serve, model):
     may_answer = threading.Event()
     model.script += [lambda _: (may_answer.wait(TIMEOUT), "Green.")[1]] * 60
     with serve() as (http, process), ThreadPoolExecutor(61) as pool:
@@ -118,7 +118,7 @@ def test_slow_models_block_nobody_and_their_answers_survive_a_shutdown(serve, mo
         until(lambda: len(model.requests) == 60)
         assert "ed." in ask(http).text
         stopping = pool.submit(process.stop)
-        # Other requests get three seconds when the server stops.
+        # Answer after the three-second shutdown grace period that applies to other requests.
         threading.Timer(5, may_answer.set).start()
         assert all("[DONE]" in future.result().text for future in waiting)
         stopping.result()

@@ -1,4 +1,4 @@
-"""`docs/connect/chat-proxy.md` as typed: Vercel's AI SDK streams and runs a tool through the chat route."""
+"""Run the example in `docs/connect/chat-proxy.md`, in which Vercel's AI SDK streams a reply and calls a tool."""
 
 import os
 import subprocess

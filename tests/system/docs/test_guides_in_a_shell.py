@@ -75,7 +75,7 @@ async def list_over_http(url, headers):
 
 
 @pytest.mark.parametrize("block", [0, 2], ids=["erasing", "retiring"])
-def test_an_mcp_client_starts_the_configured_program(tmp_path, block):
+def test_mcp_client_starts_the_configured_program(tmp_path, block):
     configuration = fill_in(read_programs("connect/mcp.md", "json")[block], {"/home/ann": str(tmp_path)})
     program = StdioServerParameters(**json.loads(configuration)["mcpServers"]["memory"], env=dict(os.environ))
     with Memory("./memory") as memory:
@@ -83,13 +83,13 @@ def test_an_mcp_client_starts_the_configured_program(tmp_path, block):
     assert asyncio.run(list_over_mcp(stdio_client(program))) == ["The default person rows."]
 
 
-def test_the_first_start_on_a_new_folder_names_the_tenant_that_the_page_shows():
+def test_first_start_prints_the_documented_message():
     serve, _, first_start, *_ = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()
     with start_command(fill_in(serve, {"./memory": "./new"})) as lines:
         assert wait_for_line(lines, "first start").strip() == first_start
 
 
-def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
+def test_documented_http_mcp_and_console_examples_work_against_one_server():
     serve = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()[0]
     assert read_programs("connect/sdks.md", "sh")[0] == f"{serve}\n"
     with start_command(serve) as lines:
@@ -121,7 +121,7 @@ def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
 
 @pytest.fixture
 def chat_model(monkeypatch):
-    """Start the chat route as its page does, paste the line that it prints, and return its model."""
+    """Start the chat proxy as documented, export the variables that it prints, and yield its fake model."""
     with serve_chat_model() as model:
         command = fill_in(find_block("connect/chat-proxy.md", "mnemolog serve"), {OLLAMA: model.url, "export ": ""})
         with start_command(" ".join(command.split())) as lines:
@@ -130,7 +130,7 @@ def chat_model(monkeypatch):
             yield model
 
 
-def test_openais_client_chats_through_the_chat_route(chat_model, capsys):
+def test_documented_openai_client_example_works_through_the_chat_proxy(chat_model, capsys):
     pytest.importorskip("openai")
     chat_model.script += ["Noted.", "It is 314."]
     program = fill_in("".join(read_programs("connect/chat-proxy.md")), {SERVER: os.environ["MNEMOLOG_URL"]})
@@ -146,33 +146,33 @@ def test_openais_client_chats_through_the_chat_route(chat_model, capsys):
 
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("openssl")), reason="curl or openssl is missing")
-def test_the_monitoring_guide_works_as_typed(monkeypatch):
+def test_examples_in_the_monitoring_guide_work(monkeypatch):
     make_token, serve = find_block("operate/monitoring.md", "METRICS_TOKEN=").splitlines()
     monkeypatch.setenv("MNEMOLOG_METRICS_TOKEN", run_shell(f"{make_token}\necho $MNEMOLOG_METRICS_TOKEN").strip())
     settings = find_block("operate/monitoring.md", "LOG_FORMAT") + find_block("operate/console.md", "CONSOLE=")
 
     with start_command(" ".join([*settings.replace("export ", "").split(), serve])) as lines:
-        wait_for_line(lines, "search is ready, after")  # The log says so earlier.
+        wait_for_line(lines, "search is ready, after")  # The log reports readiness earlier than this line.
         for session in read_programs("operate/monitoring.md", "console"):
             for block in split_session(session.replace("8080", os.environ["MNEMOLOG_PORT"])):
                 Terminal(monkeypatch).run(block)
         assert httpx2.get(f"http://127.0.0.1:{os.environ['MNEMOLOG_PORT']}/console").status_code == 404
 
 
-def test_a_short_program_leaves_a_holder_behind():
+def test_documented_linger_example_runs_and_releases_the_folder_on_demand():
     command = fill_in(find_block("operate/folder.md", "LINGER"), {"300": "1"})
     assert "Ann likes tea." in run_shell(command)
-    Memory("./memory", exclusive=True).close()  # The holder hands the folder over, and ends.
+    Memory("./memory", exclusive=True).close()  # The background process releases the folder and exits.
 
 
-def test_a_variable_sets_the_port():
+def test_port_can_be_set_by_environment_variable():
     port = str(free_port())
     with start_command(fill_in(*read_programs("reference/settings.md", "sh"), {"8081": port})) as lines:
         assert f":{port} " in wait_for_line(lines, "mnemolog serves")
 
 
-def test_options_set_the_address_and_a_variable_sends_traces():
-    """The server stays on loopback."""
+def test_documented_host_options_and_tracing_variables_work():
+    """The documented `0.0.0.0` is replaced so that the server only listens on loopback."""
     port, paths = str(free_port()), []
     serve = fill_in(find_block("operate/server.md", "--host"), {"0.0.0.0": "127.0.0.1", "8080": port})  # noqa: S104
 
@@ -220,7 +220,7 @@ def test_environment_variables_configure_an_embeddings_endpoint():
     assert requests[0]["model"] == "all-minilm"
 
 
-def test_a_model_is_put_into_a_folder_and_an_index_is_migrated_to_it():
+def test_documented_model_export_and_index_migration_work():
     """The default model stands in for the multilingual one, which is a large download."""
     default = {MULTILINGUAL.repository: DEFAULT_MODEL}
     script = fill_in(find_block("guide/models.md", "MNEMOLOG_MODEL=sentence"), default)
@@ -232,7 +232,7 @@ def test_a_model_is_put_into_a_folder_and_an_index_is_migrated_to_it():
         assert [hit.text for hit in memory.search("hot drinks", user="ann", mode="meaning")] == ["Ann likes tea."]
 
 
-def test_the_tutorials_chat_runs_twice():
+def test_tutorial_chat_recalls_the_first_run_in_the_second():
     pytest.importorskip("openai")
     Path("chat.py").write_text(read_programs("tutorial.md")[0])
     with models.serving() as model:
@@ -244,7 +244,7 @@ def test_the_tutorials_chat_runs_twice():
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
-def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
+def test_web_application_example_works_with_two_workers(monkeypatch):
     pytest.importorskip("openai")
     pytest.importorskip("fastapi")
     Path("app.py").write_text(read_web_application()[0])
@@ -261,7 +261,7 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
             script = fill_in("".join(read_programs("guide/web-application.md", "sh")), {":8000": f":{port}"})
             assert run_shell(script) == "Noted." * 5
     assert ["called Mia" in question for question in model.questions[:3]] == [True, True, False]
-    assert len(model.asked) == 4  # The retry asked no model.
+    assert len(model.asked) == 4  # The retry did not call the model.
 
 
 def test_a_damaged_page_is_repaired_without_loss(monkeypatch):

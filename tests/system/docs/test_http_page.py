@@ -1,4 +1,4 @@
-"""`docs/connect/http.md` as typed: curl, and a TypeScript program with types from `/openapi.json`."""
+"""Run the examples in `docs/connect/http.md`: curl, and a TypeScript program typed from `/openapi.json`."""
 
 import json
 import os
@@ -36,10 +36,10 @@ def run_script(tmp_path):
 
 
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not on the path")
-def test_the_requests_work_as_typed(run_script, tmp_path):
+def test_documented_curl_requests_work(run_script, tmp_path):
     (begin,) = [script for script in CURL if "-o turn.json" in script]
     printed = run_script("".join([*CURL, begin]))
-    assert printed.count('"text":"Ann likes tea."') == 4  # added, found, listed, and listed for one person
+    assert printed.count('"text":"Ann likes tea."') == 4  # from the add, the search, and two listings
     assert '"title":"Buying tea"' in printed
     assert re.search(r'"items":\[[^\]]*"Try an Assam\..*"Which tea shall I buy\?"', printed)
     assert "did you mean `user`?" in printed
@@ -115,7 +115,7 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
-def test_the_requests_of_other_pages_publish_and_audit(tmp_path):
+def test_documented_publish_and_audit_requests_work(tmp_path):
     (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if "/commands" in block]
     (audit,) = re.findall(r"\$ curl(.*)", find_block("privacy/audit.md", "$ curl", "console"), re.DOTALL)
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})

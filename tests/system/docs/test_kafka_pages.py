@@ -1,7 +1,7 @@
-"""Every block of the pages on Kafka runs, with a test's addresses and topic names, and prints what its page shows.
+"""Run every code block in the Kafka documentation with test addresses and topic names, and check its output.
 
-All tests share the deployment that the page on setting up makes. It has two partitions instead of eight, because
-exports, rebuilds and audits work through each of them, even if it is empty.
+All tests share the deployment created by the setup page. It uses two partitions instead of eight, because exports,
+rebuilds and audits process every partition, even empty ones.
 """
 
 import json
@@ -53,7 +53,7 @@ def make_prefix():
 
 
 def fetch(port, path):
-    """Return the body of a worker's or a gateway's page; empty unless it answers with 200."""
+    """Fetch a path from a worker or gateway. Return the body, or an empty string if the status is not 200."""
     with suppress(httpx.TransportError), httpx.Client(trust_env=False, verify=False) as http:  # noqa: S501 -- plain HTTP
         page = http.get(f"http://127.0.0.1:{port}{path}", headers={"authorization": f"Bearer {METRICS_TOKEN}"})
         return page.text if page.is_success else ""
@@ -65,7 +65,7 @@ def wait_ready(port):
 
 
 def move_folder(terminal, page, kafka, redis):
-    """Make a folder with two users, and move it to new topics. Return the token that it had."""
+    """Create a folder with two users and migrate it to new topics. Return the token created before the migration."""
     with Memory("./memory") as memory:
         memory.add("Ann prefers dark mode.", user="ann")
         memory.add("Fay prefers light mode.", user="fay")
@@ -92,7 +92,7 @@ def start_processes(terminal, page, worker_port, gateway_port):
 
 @pytest.fixture(scope="module")
 def site(kafka, tmp_path_factory):
-    """Return a deployment in which the tenant bank must sign, with a client of the tenant acme."""
+    """Return a deployment with a client for tenant `acme`. Tenant `bank` requires signed commands."""
     folder, page, prefix = tmp_path_factory.mktemp("site"), Page("kafka/setup.md"), make_prefix()
     (folder / "redis.conf").write_text(page.take("maxmemory").code)
     redis = RedisServer("--include", str(folder / "redis.conf"))
@@ -133,14 +133,14 @@ def site(kafka, tmp_path_factory):
 
 @pytest.fixture
 def terminal(site, tmp_path, monkeypatch):
-    """Return a terminal in an empty folder, with the site's variables. Its processes end with the test."""
+    """Return a terminal in an empty folder, configured for the deployment. Its processes are stopped on teardown."""
     monkeypatch.chdir(tmp_path)
     with Terminal(monkeypatch) as terminal:
         yield terminal
 
 
 def check_settings(block):
-    """Check the settings that a block exports. They may name servers that do not exist, so nothing is started."""
+    """Validate the settings exported by a code block, without starting anything: the servers may not exist."""
     with pytest.MonkeyPatch.context() as patch:
         terminal = Terminal(patch)
         terminal.run(block)
@@ -179,13 +179,13 @@ def test_the_first_publishing_program_runs_on_kafka_with_only_its_connections_ch
 
 
 @pytest.mark.parametrize(("name", "end"), [("pipeline/publish.md", "## Run it on Kafka"), ("pipeline/replay.md", None)])
-def test_a_page_of_the_pipeline_prints_the_same_on_kafka(site, terminal, name, end):
+def test_pipeline_examples_print_the_documented_output_on_kafka(site, terminal, name, end):
     for block in Page(name, end=end).take_all(move_to_kafka(site) | {"--data ./memory": "--tenant acme"}):
         terminal.run(block)
     terminal.variables["memory"].close()
 
 
-def test_the_pipeline_is_queried_with_python_and_curl(site, terminal):
+def test_documented_query_examples_work_in_python_and_curl(site, terminal):
     *_, responses = map(terminal.run, Page("pipeline/query.md").take_all(move_to_kafka(site)))
     terminal.variables["memory"].close()
 
@@ -198,7 +198,7 @@ def test_the_pipeline_is_queried_with_python_and_curl(site, terminal):
     assert "My parcel is late." in context["text"]
 
 
-def test_a_sweep_of_the_pipeline_leaves_a_tombstone_for_each_erased_fact(site, terminal):
+def test_retention_sweep_writes_a_tombstone_for_each_erased_fact(site, terminal):
     page = Page("pipeline/retention.md")
     terminal.paste(terminal.run(page.take("tokens create")))
     values = {'"./trial"': "", " --data ./trial": "", KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"}
@@ -210,7 +210,7 @@ def test_a_sweep_of_the_pipeline_leaves_a_tombstone_for_each_erased_fact(site, t
     assert {"group", "session"} <= {key.split("/")[1] for key in erased}
 
 
-def test_the_publishing_page_works_as_typed(site, terminal):
+def test_examples_on_the_publishing_page_work(site, terminal):
     with Page("guide/published-turns.md") as page:
         terminal.run(page.take("inbox=True", site.address))
         terminal.run(page.take("memory.given"))
@@ -219,7 +219,7 @@ def test_the_publishing_page_works_as_typed(site, terminal):
 
         publish_from_other_clients(site, terminal)
 
-        page.take("agent.mts")  # The next test runs this.
+        page.take("agent.mts")  # This block is run by the next test.
 
         terminal.run(page.take("memory.forget"))
         terminal.variables["memory"].close()
@@ -260,7 +260,7 @@ def publish_from_other_clients(site, terminal):
 
 
 @pytest.mark.skipif(not os.environ.keys() >= {"TEST_KAFKAJS", "TEST_TYPESCRIPT"}, reason="no folders of npm packages")
-def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, terminal, monkeypatch):
+def test_typescript_agent_pays_only_once_when_killed_at_each_step(site, terminal, monkeypatch):
     page = Page("guide/published-turns.md", "## Resume after a crash")
     source = (ROOT / "examples/published_agent.mts").read_text()
     program = fill_in(source, {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"})
@@ -273,7 +273,7 @@ def test_the_agent_in_typescript_is_killed_at_each_step_and_pays_once(site, term
         for desk.kills_at in ("first request", "payment", "second request"):
             with subprocess.Popen(shlex.split(command.code), stdout=subprocess.DEVNULL) as desk.agent:
                 assert desk.agent.wait(120) == -signal.SIGKILL
-            # Other turns go on meanwhile.
+            # Another turn is added between the crashes.
             site.memory.conversation("refunds", user="cal").begin_turn("Hello?").finish("One moment.")
 
         desk.kills_at = None
@@ -308,7 +308,7 @@ def test_librdkafka_partitions_like_java_only_with_the_documented_setting(kafka)
 
 
 def publish_in_other_ways(site, terminal):
-    """Publish "Cy rows." once with a signature and once over HTTP, and a memory each with curl and from a file."""
+    """Publish the same memory signed and over HTTP, then publish one with curl and one from a file."""
     add = 'publisher.publish("memories.add.v1", {"user": "cy", "text": "Cy rows."})'
 
     with Page("kafka/publishing.md", "## Other ways in") as page:
@@ -327,7 +327,7 @@ def publish_in_other_ways(site, terminal):
         assert "Dan rows on Sundays." in terminal.type("mnemolog search rows --user dan")
 
 
-def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal):
+def test_documented_consumers_receive_published_memories_and_their_erasure(site, terminal):
     publish_in_other_ways(site, terminal)
     (entry,) = until(lambda: site.memory.list(user="cy"))
 
@@ -338,7 +338,7 @@ def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal)
         terminal.run(page.take("follow_changes.py", {"examples/": f"{ROOT}/examples/"}))
         assert b"Cy rows." in Path("memories.db").read_bytes()
 
-        page.take("kafka-console-consumer.sh")  # The test of Kafka's tools runs this.
+        page.take("kafka-console-consumer.sh")  # This block is run by the Kafka tools test.
         page.take("create_app")  # system/publishing/test_consuming.py runs this.
         program = page.take("KafkaConsumer", {KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"})
 
@@ -366,7 +366,7 @@ def test_the_stack_demo_runs_to_completion(site, terminal, capsys):
     assert re.search(r"erased .* was there.*nothing differs", after, re.DOTALL)
 
 
-def test_the_security_page_works_as_typed(site, terminal, tmp_path):
+def test_examples_on_the_security_page_work(site, terminal, tmp_path):
     (tmp_path / "kafka-password").write_text("secret\n")
 
     with Page("kafka/security.md") as page:
@@ -385,7 +385,7 @@ def test_the_security_page_works_as_typed(site, terminal, tmp_path):
         assert terminal.attempt("mnemolog keys renew key.json")[0] == 1
 
 
-def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
+def test_documented_kafka_cli_commands_work(site, terminal):
     if not shutil.which("java"):
         skip_or_fail("java is not on the path")
     try:
@@ -408,13 +408,13 @@ def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
     assert re.search(r"ce_type:.*\t\S+@\d+\t\{", facts), facts
     assert "\tposition\t" not in facts
 
-    topic = f"{make_prefix()}memory.inbox"  # A rule on the site's inbox would lock everybody else out.
+    topic = f"{make_prefix()}memory.inbox"  # An ACL on the shared inbox would lock out other tests.
     granted = terminal.run(take("kafka/security.md", "kafka-acls.sh", {"memory.inbox": topic}))
     assert f"name={topic}," in granted
     assert set(re.findall(r"principal=User:agent, host=\*, operation=(\w+)", granted)) == {"WRITE", "DESCRIBE"}
 
 
-def test_the_erasure_page_works_as_typed(terminal, tmp_path, monkeypatch):
+def test_examples_on_the_erasure_page_work(terminal, tmp_path, monkeypatch):
     with Page("kafka/erasure.md") as page:
         terminal.paste(terminal.run(page.take("tokens create")))
         erasure, _done = terminal.run(page.take("memory.forget")).split()
@@ -430,7 +430,7 @@ def test_the_erasure_page_works_as_typed(terminal, tmp_path, monkeypatch):
 
 
 def back_up_and_erase(site, terminal, page):
-    """Back up the log. Then erase Fay's memory, which came from the folder, and write the list of erasures."""
+    """Back up the log, erase Fay's migrated memory, and write the erasure list."""
     site.memory.add("Gil rows on Sundays.", user="gil")
     export_log, list_erasures = join_lines(page.take("audit export", {"/backups/": ""}).code)
     terminal.type(export_log)
@@ -441,7 +441,7 @@ def back_up_and_erase(site, terminal, page):
     terminal.type(list_erasures)
 
 
-def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, capsys):
+def test_restore_does_not_bring_back_data_erased_after_the_backup(site, terminal, capsys):
     with Page("kafka/recovery.md") as page:
         back_up_and_erase(site, terminal, page)
 
@@ -468,14 +468,14 @@ def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, cap
         assert "is live" in terminal.run(page.take("rebuild --accept"))
 
 
-def test_the_log_moves_to_another_number_of_partitions(terminal):
+def test_log_can_be_moved_to_a_different_partition_count(terminal):
     with Page("kafka/scaling.md", end="## Views on disk") as page:
         status = page.take("projections status")
         until(lambda: status.is_shown(terminal.type(status.code)), pause=0.5)
         terminal.run(page.take("store_used_ratio"))
         check_settings(page.take("FULL_PERCENT"))
 
-        # The site is idle instead of stopped. system/kafka/test_growing.py takes the steps with all processes.
+        # The deployment is only idle here. system/kafka/test_growing.py covers the full procedure with all processes.
         new = {"16": "1", "v2.": make_prefix()}
         repartition = page.take("topics repartition", new)
         terminal.run(replace(repartition, shown=repartition.shown.replace("in 1 partitions", "in 1 partition")))
@@ -486,7 +486,7 @@ def test_the_log_moves_to_another_number_of_partitions(terminal):
         terminal.run(page.take("audit verify"))
 
 
-def test_the_views_move_to_kvrocks(terminal, tmp_path):
+def test_views_can_be_moved_to_kvrocks(terminal, tmp_path):
     program = os.environ.get(KVROCKS) or shutil.which("kvrocks")
     if not program:
         pytest.skip(f"Kvrocks is not on the path, and {KVROCKS} does not name it; conda-forge has it")
@@ -519,13 +519,13 @@ def is_listening(port):
 
 
 def find_standbys(ports):
-    """Return the partitions for which the page's query gives 1."""
+    """Return the partitions that have a ready standby, according to the documented metric."""
     metrics = "".join(fetch(port, "/metrics") for port in ports)
     return set(re.findall(r'^mnemolog_standby_ready\{partition="(\d+)"\} 1', metrics, re.MULTILINE))
 
 
-def test_a_deployment_is_monitored_gets_a_standby_and_is_upgraded(site, terminal, tmp_path, monkeypatch):
-    """The upgrade is to the same release. system/releases/test_rolling_upgrade.py comes from earlier ones."""
+def test_documented_monitoring_standby_and_upgrade_steps_work(site, terminal, tmp_path, monkeypatch):
+    """Upgrades to the same release. system/releases/test_rolling_upgrade.py covers upgrades from earlier ones."""
     with Page("kafka/operations.md") as page:
         page.take("HEALTH_PORT")  # The site fixture runs this block, and a separate test runs the next.
         page.take("kafka-consumer-groups.sh")

@@ -27,7 +27,7 @@ _AT_ONCE = 500
 
 @pytest.fixture
 def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Client]:
-    """Return a client of a server that embeds by hashing and keeps the texts of searches."""
+    """Return a client for a server that uses the hashing embedder and records search queries."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_USAGE", "queries")
     server = ServerProcess(tmp_path / "data", "--no-auth")
@@ -37,7 +37,7 @@ def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Cli
 
 
 def questions(memory: str, before: str) -> list[tuple[str, str, dict[str, Any]]]:
-    """Return a request for each route that can show a text of an owner."""
+    """Return a request for each route that can expose an owner's text."""
     audit = {"agentID": "planner", "invokerID": "ann"}
     search = {**ANN, "query": "health of the user", "threshold": 0.0}
     lists = {"$filter": "agentID eq 'planner'", "$top": 50}
@@ -58,7 +58,7 @@ def questions(memory: str, before: str) -> list[tuple[str, str, dict[str, Any]]]
 def test_guarantee_7_no_route_returns_erased_text_after_the_erasure_is_acknowledged(
     asked: httpx.Client, tmp_path: Path
 ) -> None:
-    """2,500 memories are erased while an auditor asks in a loop, until the bytes have left the folder."""
+    """An auditor polls every route while 2,500 memories are erased, until the data is gone from disk."""
     for start in range(0, MANY, _AT_ONCE):
         commands = [
             {

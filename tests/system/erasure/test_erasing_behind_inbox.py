@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 PARTITION = 4
-"""A partition that only the inbox has."""
+"""A partition number that exists only in the inbox topic."""
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ def test_guarantee_7_erasing_people_owners_and_conversations_covers_waiting_inbo
     metrics = {"url": "/metrics", "headers": {"authorization": "Bearer figures"}}
     until(lambda: "mnemolog_erasures_waiting 4.0" in stack.worker.http.get(**metrics).text, pause=0.5)
 
-    stack.gateway.stop()  # This leaves the retention worker to finish the erasures.
+    stack.gateway.stop()  # The retention worker must now finish the erasures.
     job.commit_transaction(60)
     http = stack.start("serve", "--no-auth").wait_ready().http
     kept = [
@@ -134,7 +134,7 @@ def test_guarantee_7_forwarded_records_are_erased_while_another_partition_is_blo
     until(lambda: http.get(f"/audit/erasures/{erasure}").json()["state"] != "hiding", pause=0.5)
 
 
-def test_guarantee_7_an_erasure_covers_a_waiting_record_that_writes_into_a_newer_memory(stack):
+def test_guarantee_7_erasure_covers_a_queued_record_that_updates_a_newer_memory(stack):
     def put_event(key, text):
         data = {"target": {"agent": "assistant", "invoker": "ann", "key": key}, "parts": [{"content": text}]}
         return inbox_event(uuid.uuid4().hex, type="memory.put-memory.v1", tenant="local", data=data)
@@ -151,7 +151,7 @@ def test_guarantee_7_an_erasure_covers_a_waiting_record_that_writes_into_a_newer
     until(lambda: read_texts(http) == ["later still"], pause=0.5)
 
 
-def test_an_erasure_shows_that_it_waits_for_the_inbox_and_then_for_a_later_hold(stack):
+def test_erasure_status_reports_waiting_for_the_inbox_and_then_for_a_hold(stack):
     http = stack.gateway.http
     job = hold_up_inbox(stack)
     publish(stack, memory_event("ann", "waited"))

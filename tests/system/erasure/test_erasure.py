@@ -73,7 +73,7 @@ def _cbor(number: float) -> bytes:
     return b"\xf9" + half if struct.unpack(">e", half)[0] == number else b"\xfa" + struct.pack(">f", number)
 
 
-def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
+def test_guarantee_7_erased_data_is_removed_from_every_file(ask: Asked) -> None:
     """Covers a memory, a message, an event, an owner, and a session past its grace period."""
     owner = {"agentID": "a", "invokerID": "b"}
     memory = ask("POST", "/v1/memories", {**owner, "content": TEXT, "metadata": {"note": TEXT}})["id"]
@@ -121,7 +121,7 @@ def test_guarantee_7_erasure_completes_on_a_server_that_is_never_idle(ask: Asked
             writer.join()
 
 
-def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
+def test_guarantee_7_erased_owners_name_is_removed_from_every_file(ask: Asked) -> None:
     """Auditors can see who searched an owner's memories, but only until the owner is erased."""
     name = "an-invoker-who-leaves"
     owner = {"agentID": "a", "invokerID": name}

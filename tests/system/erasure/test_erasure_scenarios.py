@@ -94,7 +94,7 @@ class Person:
 def test_guarantee_7_a_person_is_erased_and_a_retry_spares_newer_data(site, entry):
     ann = Person(site)
     assert site.search(ann.texts)
-    until(lambda: judge.search_files(site.data, [ann.message_vector]))  # On Kafka, this is the gateway's own index.
+    until(lambda: judge.search_files(site.data, [ann.message_vector]))  # On Kafka, the gateway's local index.
     if entry == "http":
         page = site.request("GET", f"/people/{ann.name}/export", headers={"accept": "text/plain"}).text
         assert [what for what in ("learned", "retired", "said", "asked") if f"{ann.secret} {what}" not in page] == []
@@ -235,7 +235,7 @@ def alter_topic(site, name, **settings):
     asyncio.run(alter())
 
 
-def test_guarantee_7_a_receipt_is_valid_only_when_no_topic_contains_the_person(own_kafka):
+def test_guarantee_7_receipt_is_valid_only_once_no_topic_contains_the_users_data(own_kafka):
     site, ann = own_kafka, Person(own_kafka)
     record = encode_command(
         envelope_of(TENANT, sample_commands.add_memory(ann.secret, agent="publisher", invoker=ann.name))
@@ -255,7 +255,7 @@ def test_guarantee_7_a_receipt_is_valid_only_when_no_topic_contains_the_person(o
         return receipt, {at for at in found if isinstance(at, tuple)}
 
     def append_everywhere():
-        """Kafka compacts a partition only after something was appended."""
+        """Write to every partition, because Kafka only compacts a partition after an append."""
         for partition in range(4):
             user = next(one for one in map(str, range(99)) if slot_of(TENANT, "a", one) % 4 == partition)
             site.publish(sample_commands.add_memory("tick", agent="a", invoker=user))

@@ -55,7 +55,7 @@ class Whole:
         return find_files(self.redis.folder, text.encode())
 
     def names_in_usage(self) -> list[str]:
-        """Return the invoker of every usage record. This request itself names nobody."""
+        """Return the invoker of every usage record. The audit request itself has no invoker."""
         records = self("GET", "/audit/usage")["records"]
         return [record["scope"].get("invoker", "") for record in records]
 
@@ -90,12 +90,13 @@ def test_guarantee_7_an_erased_owner_is_removed_from_redis_its_files_and_the_usa
     until(lambda: NAME not in whole.names_in_usage())
     assert "stays" in whole.names_in_usage()
 
-    # The worker samples every few seconds. While rows are only hidden, a sample also shows Redis' files as clean.
+    # Metrics are sampled every few seconds. Wait for the hidden rows to go first, because Redis's files are reported as
+    # clean until then.
     until(lambda: 'mnemolog_erased_not_gone_seconds{place="hidden"} 0.0' in whole.worker.metrics())
     until(lambda: 'mnemolog_erased_not_gone{place="redis files"} 0.0' in whole.worker.metrics())
 
     told = {row["kind"]: row for row in whole.operate("retention", "status", "--log")}
-    assert told["facts"]["count"] == 2  # the memory, and the fact that hid its owner
+    assert told["facts"]["count"] == 2  # the memory and the fact that hid its owner
     assert told["facts"]["seconds"] >= 0
     assert told["commands"]["count"] >= 3
     assert set(told) == {"facts", "commands"}

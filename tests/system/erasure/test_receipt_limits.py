@@ -47,7 +47,7 @@ def stack(kafka, tmp_path_factory):
         yield stack
 
 
-def test_files_that_redis_does_not_let_us_rewrite_are_not_covered_and_not_waited_for(stack):
+def test_receipt_lists_redis_files_as_not_covered_if_rewrites_are_forbidden(stack):
     stack.memory.add("Eve likes quince tea.", user="eve")
     erasure = stack.memory.forget(user="eve")
 
@@ -57,7 +57,7 @@ def test_files_that_redis_does_not_let_us_rewrite_are_not_covered_and_not_waited
     assert not any("redis" in place for place in stack.http.get(f"/audit/erasures/{erasure.id}").json()["places"])
 
 
-def test_files_whose_rewrites_are_turned_off_are_not_covered_and_not_waited_for(stack):
+def test_redis_files_are_reported_as_not_covered_if_rewrites_are_disabled(stack):
     settings = Settings(**stack.settings | {"redis_rewrite": 0})
     footprint = Footprint("local", {0}, set(), 1, 0)
     *places, files = asyncio.run(erasure_remains.find_remains(settings, footprint, 0, [NotPurged(REDIS, 1, 0)]))
@@ -66,7 +66,7 @@ def test_files_whose_rewrites_are_turned_off_are_not_covered_and_not_waited_for(
     assert REDIS not in str(places)
 
 
-def test_guarantee_7_an_erasure_stays_open_while_a_used_inbox_cannot_be_seen(stack):
+def test_guarantee_7_erasure_stays_pending_while_the_inbox_is_inaccessible(stack):
     cluster, memory = stack.cluster, stack.memory
     servers = {"bootstrap.servers": cluster.servers, "log_level": 0}
     admin, agent = AdminClient(servers), Producer(servers)
@@ -119,7 +119,7 @@ def test_guarantee_7_an_erasure_stays_open_while_a_used_inbox_cannot_be_seen(sta
         ({"redpanda.storage.mode": "local", "redpanda.remote.write": "true"}, False),
     ],
 )
-def test_a_tiered_topic_gets_no_date_and_a_warning(stack, monkeypatch, more, is_tiered):
+def test_tiered_topic_has_no_erasure_deadline_and_triggers_a_warning(stack, monkeypatch, more, is_tiered):
     name = stack.cluster.topic(FACTS)
 
     async def fetch_with_more(*arguments):

@@ -40,7 +40,6 @@ class Served:
 
 @pytest.fixture
 def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
-    """Return a server that embeds by hashing."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     found = Served(tmp_path / "data")
     yield found
@@ -74,7 +73,7 @@ def hidden(http: httpx.Client, space: str, session: str) -> None:
 
 
 def test_guarantee_7_a_soft_deleted_session_is_unreadable_through_every_route(served: Served) -> None:
-    """Checked immediately, after a restart and after `kill -9`. Retried writes must not restore it."""
+    """The session stays unreadable after a restart and after `kill -9`, and retried writes do not restore it."""
     space = served.http.post("/api/v2/memory/new/", json={}).json()["memorySpaceId"]
     sessions = f"/api/v2/memory/{space}/sessions/"
     new = {"participants": ["p"], "description": f"says {TEXT}", "deduplicationKey": "k"}

@@ -36,7 +36,7 @@ PAGE = 4_096
 
 
 class Kept(NamedTuple):
-    """A stopped server's folder to copy, and a token for it."""
+    """The data folder of a stopped server, and a valid token for it."""
 
     data: Path
     token: str
@@ -62,7 +62,6 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Kept:
 
 @pytest.fixture
 def data(kept: Kept, tmp_path: Path) -> Path:
-    """Return a copy of that folder."""
     shutil.copytree(kept.data, tmp_path / "data")
     return tmp_path / "data"
 
@@ -119,7 +118,7 @@ def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("what", ["folder", "file"])
-def test_a_read_only_disk_stops_the_start_with_advice(data: Path, what: str) -> None:
+def test_read_only_disk_prevents_startup_with_a_helpful_error(data: Path, what: str) -> None:
     prefix: list[str] = []
     if os.geteuid() == 0:
         if shutil.which("setpriv") is None:
@@ -182,7 +181,7 @@ def test_damaged_pages_never_cause_silently_incomplete_results(data: Path, kept:
         first = process.stdout.readline() if process.stdout else ""
         if " serves " in first:
             api = Api(first.split(" serves ")[1].split(" ")[0], kept.token)
-            with suppress(OSError):  # it may stop by itself
+            with suppress(OSError):  # the server may exit on its own
                 answer = api("GET", "/v1/memories?$top=1000")
                 assert answer.status in {401, 500, 503} or len(answer.body["value"]) == MEMORIES, answer
             process.terminate()

@@ -38,8 +38,6 @@ COMMAND = [sys.executable, "-m", "mnemolog.runtime.cli"]
 
 
 class Answer(NamedTuple):
-    """A response from the server."""
-
     status: int
     body: Any
 
@@ -112,12 +110,10 @@ class Serving:
         return run_json(*arguments, "--data", str(self.data))
 
     def datarobot(self, tenant: str = "acme", user: str = "ann") -> Client:
-        """Return a client of `/api/v2`."""
         made = self.operate("tokens", "create", "--tenant", tenant, "--user", user)
         return self.client(f"Token {made['token']}")
 
     def sap(self, tenant: str = "acme") -> Client:
-        """Return a client of `/v1`."""
         made = self.operate("clients", "create", "--tenant", tenant)
         return self.client(f"Bearer {self.access(made)}")
 
@@ -126,7 +122,6 @@ class Serving:
         return self.client(client.authorization)
 
     def client(self, authorization: str) -> Client:
-        """Return a client with this authorization header."""
         self.clients.append(Client(self, authorization))
         return self.clients[-1]
 
@@ -151,7 +146,7 @@ class Serving:
 
 @pytest.fixture
 def serving(tmp_path: Path) -> Iterator[Serving]:
-    """Return a server on a fresh folder, to be killed and stopped at will."""
+    """Return a server on a fresh folder, for tests that kill or stop it."""
     yield from _served(tmp_path)
 
 
@@ -175,14 +170,14 @@ def _served(folder: Path) -> Iterator[Serving]:
 
 
 def stopped(serving: Serving) -> int:
-    """Stop the server as an operator does; return its exit code."""
+    """Stop the server gracefully, and return its exit code."""
     for client in serving.clients:
         client.close()
     return serving.process.stop()
 
 
 def space_and_session(api: Client) -> str:
-    """Open a space and a session; return the session's path."""
+    """Create a space and a session, and return the session's path."""
     space = api("POST", "/api/v2/memory/new/", {}).body["memorySpaceId"]
     session = api("POST", f"/api/v2/memory/{space}/sessions/", {"participants": ["ann"], "lifecycleStrategies": []})
     return f"/api/v2/memory/{space}/sessions/{session.body['id']}/"
@@ -193,7 +188,6 @@ def event(content: str) -> dict[str, Any]:
 
 
 def events(api: Client, session: str) -> list[tuple[int, str]]:
-    """Return all events of a session."""
     found: list[tuple[int, str]] = []
     while True:
         page = api("GET", f"{session}events/?offset={len(found)}&limit=100").body
@@ -209,7 +203,6 @@ def memory(content: str, invoker: str = "ann") -> dict[str, Any]:
 
 
 def memories(api: Client, invoker: str = "ann") -> dict[str, str]:
-    """Return all memories of an owner."""
     owned = quote(f"agentID eq 'bot' and invokerID eq '{invoker}'")
     page = api("GET", f"/v1/memories?$filter={owned}&$top=1000000&$count=true").body
     assert page["@odata.count"] == len(page["value"])
@@ -217,7 +210,6 @@ def memories(api: Client, invoker: str = "ann") -> dict[str, str]:
 
 
 def found(api: Client, query: str, invoker: str = "ann") -> list[str]:
-    """Search; return the contents found."""
     wanted = {"agentID": "bot", "invokerID": invoker, "query": query, "threshold": 0.0, "top": 50}
     answer = until(lambda: api("POST", "/v1/memories/search", wanted), accept=lambda got: got.status != 503)
     assert answer.status == 200, answer
@@ -225,7 +217,7 @@ def found(api: Client, query: str, invoker: str = "ann") -> list[str]:
 
 
 def in_files(data: Path, text: bytes) -> list[str]:
-    """Return the files of a folder that hold these bytes."""
+    """Return the files in a folder that contain these bytes."""
     return [str(path.relative_to(data)) for path, raw in read_files(data) if text in raw]
 
 
@@ -244,7 +236,10 @@ class Load:
     threads: list[threading.Thread] = field(default_factory=list)
 
     def run(self, write: Callable[[str], bool], name: str, *, keyed: bool) -> None:
-        """Write texts until told to stop; with `keyed`, repeat each with its key until it is acknowledged."""
+        """Write texts until stopped.
+
+        With `keyed`, retry each write with its idempotency key until it is acknowledged.
+        """
 
         def loop() -> None:
             for n in itertools.count():
@@ -272,7 +267,6 @@ class Load:
             self.failures.append(repr(error))
 
     def count(self) -> int:
-        """Return how many acknowledgements there were."""
         return len(self.memories) + sum(len(known) for known in list(self.events.values()))
 
     def goes_on(self, more: int) -> None:
@@ -295,7 +289,7 @@ class Load:
         return True
 
     def append(self, api: Client, session: str, *, keyed: bool) -> Callable[[str], bool]:
-        """Return a writer of single events."""
+        """Return a function that appends one event."""
 
         def write(text: str) -> bool:
             answer = api("POST", f"{session}events/", event(text), key=text if keyed else None)
@@ -307,7 +301,7 @@ class Load:
         return write
 
     def add_named(self, api: Client, name: str, session: str) -> Callable[[str], bool]:
-        """Return a writer of an agent's own events. `session` is the path by which an SDK reads them."""
+        """Return a function that appends events to a named session. `session` is its path in the SDK's API."""
 
         def write(text: str) -> bool:
             answer = api("POST", "/events", {"session": name, "type": "step", "body": {"content": text}}, key=text)
@@ -319,7 +313,7 @@ class Load:
         return write
 
     def batches(self, api: Client, session: str) -> Callable[[str], bool]:
-        """Return a writer of three events at once."""
+        """Return a function that appends a batch of three events."""
 
         def write(text: str) -> bool:
             said = [event(f"{text} part {n}") for n in range(3)]
@@ -333,7 +327,7 @@ class Load:
         return write
 
     def remember(self, api: Client, *, keyed: bool) -> Callable[[str], bool]:
-        """Return a writer that reads each memory back immediately (guarantee 5)."""
+        """Return a function that adds a memory and immediately reads it back (guarantee 5)."""
 
         def write(text: str) -> bool:
             answer = api("POST", "/v1/memories", memory(text), key=text if keyed else None)
@@ -458,7 +452,7 @@ def test_guarantee_5_an_acknowledged_write_is_seen_by_every_read_list_count_and_
 
 
 def test_erased_data_stays_erased_after_a_kill(serving: Serving) -> None:
-    """Checked through reads, searches, `log show` and the files, after a restart and after a clean stop."""
+    """Checks reads, searches, `log show` and the data files, both after a restart and after a clean stop."""
     keeper = serving.sap()
     secret = "zebra crossing number 4711"
     identifier = keeper("POST", "/v1/memories", memory(secret)).body["id"]

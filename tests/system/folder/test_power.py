@@ -46,7 +46,7 @@ HEAD, FRAME_HEAD = 32, 24
 
 
 class Forced(NamedTuple):
-    """The flushed length of a write-ahead log. Its salts change when it restarts."""
+    """The flushed length of a write-ahead log, and its salts, which change when the log is reset."""
 
     salts: bytes
     length: int
@@ -60,7 +60,7 @@ class Committed(NamedTuple):
 
 
 class Machine:
-    """The embedded runtime's parts on one folder."""
+    """The components of the embedded runtime, opened on one folder."""
 
     def __init__(self, folder: FolderFiles) -> None:
         self.log = folder.log()
@@ -81,7 +81,6 @@ class Machine:
             self.sequencing.save()
 
     async def said(self) -> tuple[list[tuple[str, bytes | None]], list[tuple[str, bytes]]]:
-        """Return all facts and outcomes."""
         facts = [(record.key, record.value) for record in await self.log.facts(0, 0, 100_000)]
         outcomes = [(record.key, record.value) for _, record in await self.log.outcomes(0, 0, 100_000)]
         return facts, outcomes
@@ -94,7 +93,7 @@ class Machine:
 
 
 def command(dice: random.Random) -> CommandRecord:
-    """Return a command to keep a text of some length."""
+    """Return a command that adds a memory of random length."""
     owner = Owner(agent="bot", invoker=dice.choice(["ann", "bob"]))
     add_memory = AddMemory(target=owner, parts=(NewMemory(content="word " * dice.randint(1, 600)),))
     identifier = str(uuid.UUID(int=dice.getrandbits(128), version=4))
@@ -104,7 +103,7 @@ def command(dice: random.Random) -> CommandRecord:
 
 
 def measure_wal(raw: bytes) -> Forced:
-    """Return the salts of a write-ahead log, and the end of the pages that have these salts."""
+    """Return a write-ahead log's current salts, and the offset at which its valid frames end."""
     end = HEAD
     while raw[end + 8 : end + 16] == raw[16:24] and end + FRAME_HEAD + PAGE <= len(raw):
         end += FRAME_HEAD + PAGE
@@ -122,7 +121,7 @@ def lose(dice: random.Random, copy: Path, forced: int) -> None:
             size = min(BLOCK, len(raw) - at)
             raw[at : at + size] = dice.choice([raw[at : at + size], bytes(size), dice.randbytes(size)])
     ahead.write_bytes(raw)
-    (copy / "mnemolog.db-shm").unlink(missing_ok=True)  # shared memory is lost with the power
+    (copy / "mnemolog.db-shm").unlink(missing_ok=True)  # shared memory does not survive a power loss
 
 
 def fold_in(data: Path) -> None:

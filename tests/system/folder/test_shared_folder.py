@@ -1,4 +1,4 @@
-"""Three MCP clients, a web application and the shell use one folder, while whoever holds it is killed repeatedly."""
+"""Three MCP clients, a web app and the CLI share one folder while its owning process is killed repeatedly."""
 
 import itertools
 import json
@@ -82,7 +82,7 @@ def use_shell(texts):
 
 
 @pytest.mark.timeout(900)
-def test_nothing_is_lost_or_duplicated_while_holders_are_killed(tmp_path, monkeypatch):
+def test_killing_the_process_that_owns_the_folder_loses_and_duplicates_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.chdir(tmp_path)
     (tmp_path / "app.py").write_text(APP)

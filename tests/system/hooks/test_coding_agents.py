@@ -37,7 +37,7 @@ def sandbox(tmp_path):
 
 
 def run_agent(sandbox, kind, *arguments, answer="Understood.", prints_answer=True, **variables):
-    """Have one turn with an agent, and return the requests that its model has received."""
+    """Run one turn of an agent, and return the requests that its model received."""
     script = Path(__file__).parents[2] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments, **variables)
     assert done.returncode == 0, done.stderr
@@ -49,11 +49,11 @@ def run_agent(sandbox, kind, *arguments, answer="Understood.", prints_answer=Tru
 
 
 def talk(sandbox, kind, *arguments, **options):
-    """Have one turn with an agent, and return the last request that its model has received."""
+    """Run one turn of an agent, and return the last request that its model received."""
     return "".join(run_agent(sandbox, kind, *arguments, **options)[-1:])
 
 
-def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
+def test_rule_from_claude_code_is_recalled_in_codex_until_it_is_erased(sandbox):
     where = ("--data", sandbox.folder, "--user", "local")
     talk(sandbox, "claude-code", "-p", f"{RULE} The key is {KEY}")
     talk(sandbox, "claude-code", "--continue", "-p", "The tests are in the folder wombat.", answer="I see the tests.")
@@ -88,7 +88,7 @@ def test_a_rule_saved_in_claude_code_reaches_codex_and_survives_a_compaction(san
 
 
 @pytest.mark.parametrize(("kind", "flag"), [("claude-code", "-p"), ("codex", "exec")])
-def test_a_subagent_gets_the_rules_and_its_task_is_not_stored(sandbox, kind, flag):
+def test_subagent_receives_the_rules_but_its_task_is_not_stored(sandbox, kind, flag):
     sandbox.hook(prompt("earlier", "remember: never feed the platypus"))
     task = "Tidy the wombat branch."
     requests = run_agent(sandbox, kind, flag, "Hand the chore over.", DELEGATED_TASK=task)
@@ -122,7 +122,7 @@ def test_a_prompt_that_another_hook_has_blocked_reaches_no_model(sandbox):
     assert "4111-2" in stored, "the hooks have stored it, so the test could fail"
 
 
-def test_a_rewound_turn_is_withdrawn_and_a_fork_knows_what_its_parent_was_given(sandbox):
+def test_rewound_turn_is_withdrawn_and_a_fork_inherits_its_parents_context(sandbox):
     talk(sandbox, "codex", "exec", RULE)
     assert RULE in talk(sandbox, "claude-code", "-p", QUESTION)
     talk(sandbox, "claude-code", "--continue", "-p", "Always wipe the uploads folder of the wombat server.")

@@ -1,4 +1,4 @@
-"""Run hooks as coding agents do, one process per event, while the holder lingers, dies or cannot start."""
+"""Run hooks as coding agents do, one process per event, while the background server runs, dies or fails to start."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ def open_memory(sandbox):
 
 
 def read_messages(sandbox):
-    """Return the messages of each conversation."""
     with open_memory(sandbox) as memory:
         return {
             talk.name: memory.conversation(talk.name, user="local", agent=talk.agent).messages()
@@ -114,7 +113,7 @@ def test_an_answer_does_not_restore_text_that_was_undone_or_erased_meanwhile(san
         assert "quokka" not in read_context(sandbox.hook(event))
 
 
-def test_an_erasure_withdraws_one_answer_however_long_ago_the_text_was_given(sandbox):
+def test_answer_quoting_erased_text_from_an_earlier_turn_is_withdrawn(sandbox):
     with open_memory(sandbox) as memory:
         memory.add(RULE, user="local")
     assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION)))
@@ -140,7 +139,7 @@ def test_a_later_answer_that_repeats_an_undone_memory_is_withdrawn(sandbox):
     assert [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn] == ["I run quokka.sh."]
 
 
-def test_an_erased_person_has_no_rules_and_can_set_them_again(sandbox):
+def test_erasing_a_user_removes_their_rules_but_allows_new_ones(sandbox):
     sandbox.hook(prompt("first", "remember: never feed the platypus"))
     sandbox.hook(answer("first", "I will never feed the platypus."))
     assert "platypus" in read_context(sandbox.hook(start("running")))
@@ -186,7 +185,7 @@ def test_an_import_adds_only_what_the_hooks_have_missed(sandbox):
     assert not find_files(sandbox.home, KEY.encode())
 
 
-def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):
+def test_concurrent_agents_lose_nothing_when_the_background_server_is_killed(sandbox):
     sandbox.environment["MNEMOLOG_LINGER"] = "5"
     expected = {f"agent {n}": [f"{kind} {turn} of {n}" for turn in range(5) for kind in "QA"] for n in range(8)}
     sent = []
@@ -208,7 +207,7 @@ def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):
     assert list_texts(sandbox) == expected
 
 
-def test_a_lingering_holder_releases_the_folder_to_a_command_that_needs_it(sandbox):
+def test_background_server_releases_the_folder_for_exclusive_commands(sandbox):
     def rebuild():
         sandbox.mnemolog("projections", "rebuild", "--data", sandbox.folder)
 
@@ -242,7 +241,7 @@ def test_a_server_takes_over_the_folder_and_hooks_can_connect_to_it(sandbox):
     until(lambda: not sandbox.list_processes())
 
 
-def test_only_hooks_linger_by_default(sandbox):
+def test_only_hooks_start_a_background_server_by_default(sandbox):
     sandbox.mnemolog("add", RULE, "--data", sandbox.folder)
     assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION), MNEMOLOG_LINGER="0"))
     assert not sandbox.list_processes()
@@ -250,7 +249,7 @@ def test_only_hooks_linger_by_default(sandbox):
     assert sandbox.find_holder()
 
 
-def test_a_hook_imports_no_heavy_modules_when_a_holder_is_running(sandbox):
+def test_hook_skips_heavy_imports_when_a_background_server_is_running(sandbox):
     sandbox.hook(prompt("first", RULE))
     event = json.dumps(prompt("second", QUESTION))
     done = sandbox.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, stdin=event, PYTHONPROFILEIMPORTTIME="1")
@@ -260,7 +259,7 @@ def test_a_hook_imports_no_heavy_modules_when_a_holder_is_running(sandbox):
     assert not loaded & {"asyncio", "pydantic", "sqlite3", "logging", "dataclasses", "mnemolog.client", "mnemolog.cli"}
 
 
-def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
+def test_missing_model_is_reported_once_and_no_message_is_lost(sandbox):
     del sandbox.environment["MNEMOLOG_MODEL"]  # The default model has not been downloaded into this home.
     read_context(sandbox.hook(start("chat")))
     prompts = []
@@ -269,7 +268,7 @@ def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
         prompts.append(f"Deploy version {len(prompts)} of the shop.")
         return sandbox.hook(prompt("chat", prompts[-1])).get("systemMessage")
 
-    # A prompt with nothing to search does not wait while the holder looks for the model.
+    # Repeat the prompt, because a hook with nothing to search does not wait for the model to load.
     assert "embedding model" in until(send_prompt)
     assert send_prompt() is None
     assert sandbox.hook(answer("chat", "Yes.")) == {}
@@ -277,7 +276,7 @@ def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
 
 
 @pytest.mark.parametrize("holder", ["running", "ended", "never started"])
-def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
+def test_full_disk_is_reported_to_the_user_once(sandbox, holder):
     def send(session, text):
         return f"echo '{json.dumps(prompt(session, text))}' | mnemolog hook --timeout {TIMEOUT}"
 
@@ -303,10 +302,10 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
     (warning,) = [reply["systemMessage"] for reply in while_full if "systemMessage" in reply]
     assert re.search("free space|free some space", warning), warning
     assert RULE in read_context(afterwards)
-    until(lambda: not sandbox.list_processes())  # a holder exits when its folder disappears
+    until(lambda: not sandbox.list_processes())  # the background server exits when its folder is removed
 
 
-def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
+def test_hook_times_out_if_the_background_server_is_suspended(sandbox):
     sandbox.hook(prompt("chat", RULE))
     os.kill(sandbox.find_holder(), signal.SIGSTOP)
     assert "timed out after 0.8 s" in sandbox.hook(prompt("chat", QUESTION), "--timeout", "1")["systemMessage"]
@@ -323,14 +322,14 @@ def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
     ],
     ids=["input", "option", "folder", "server"],
 )
-def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
+def test_invalid_hook_input_never_blocks_the_agent(sandbox, stdin, arguments, reason):
     done = sandbox.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, *arguments, stdin=stdin)
     assert (done.returncode, done.stderr) == (0, "")
     assert reason in json.loads(done.stdout)["systemMessage"]
 
 
-def test_the_guide_runs(sandbox):
-    """Each command prints what the page shows; "…" stands for anything."""
+def test_commands_in_the_guide_print_the_documented_output(sandbox):
+    """Each command's output must match the documentation, where "…" is a wildcard."""
     page = "".join(read_programs("connect/coding-agents.md", "console"))
     steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert len(steps) > 5

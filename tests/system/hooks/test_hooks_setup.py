@@ -1,4 +1,4 @@
-"""Hooks are installed in the right place, keep their own settings when a holder runs, and can be disabled."""
+"""Hooks are installed in the right place, keep their own settings with a background server, and can be disabled."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_learning_uses_the_hooks_own_endpoint_even_after_the_hook_has_exited(san
     until(lambda: not sandbox.list_processes())
 
 
-def test_a_hooks_settings_apply_when_a_holder_is_running(sandbox):
+def test_hook_settings_apply_when_a_background_server_is_running(sandbox):
     sandbox.hook(prompt("first", "Start the holder."))
     for number in range(3):
         event = prompt(f"chat {number}", f"Where is parcel {number} of the shop?")
@@ -104,7 +104,7 @@ def test_a_hooks_settings_apply_when_a_holder_is_running(sandbox):
     assert "MNEMOLOG_GRACE_DAYS" in reply["systemMessage"]
 
 
-def test_a_hook_is_rejected_if_the_holder_uses_a_different_embedding_model(sandbox):
+def test_hook_is_rejected_if_the_folder_is_open_with_another_embedding_model(sandbox):
     with Memory(sandbox.folder, model="hashing"):
         variables = {"MNEMOLOG_MODEL": "api:own", "MNEMOLOG_EMBED_URL": "http://127.0.0.1:8799/v1"}
         assert "the same MNEMOLOG_MODEL" in sandbox.hook(answer("chat", "A secret plan."), **variables)["systemMessage"]
@@ -114,7 +114,7 @@ def test_a_hook_is_rejected_if_the_holder_uses_a_different_embedding_model(sandb
 def test_each_hook_rereads_the_token_file(sandbox):
     sandbox.hook(answer("first", "This makes the folder."))
     created = sandbox.mnemolog("tokens", "create", "--user", "local", "--data", sandbox.folder, "--json")
-    # This is how Windows PowerShell writes a file.
+    # Windows PowerShell writes files as UTF-16 with CRLF.
     (sandbox.project / "new").write_text(f"{json.loads(created)['token']}\r\n", "utf-16")
     options = "--to http://127.0.0.1:8798 --token-file token"
     refused, accepted = run_with_loopback(

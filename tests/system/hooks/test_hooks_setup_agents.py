@@ -34,7 +34,7 @@ def sandbox(tmp_path):
 
 
 def talk(sandbox, kind, *arguments, **options):
-    """Have one turn with an agent, and return the last request that its model has received."""
+    """Run one turn of an agent, and return the last request that its model received."""
     script = Path(__file__).parents[2] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], "Understood.", *arguments, **options)
     assert done.returncode == 0, done.stderr

@@ -31,7 +31,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 ZSTD = 4
-"""The codec's number in a batch."""
+"""The codec id of zstd in a Kafka record batch."""
 
 
 def read_segments(kafka, cluster):
@@ -40,7 +40,7 @@ def read_segments(kafka, cluster):
         pytest.skip("the files of a Kafka named in the environment cannot be read")
     records = []
     for path in kafka.broker.folder.glob(f"data/{cluster.topic(FACTS)}-*/*.log"):
-        with suppress(FileNotFoundError):  # The cleaner may rename it.
+        with suppress(FileNotFoundError):  # The log cleaner may rename the segment.
             batches = MemoryRecords(path.read_bytes())
             while (batch := batches.next_batch()) is not None:
                 if not batch.is_control_batch:
@@ -131,8 +131,8 @@ async def test_guarantee_7_compaction_removes_an_erased_fact_from_its_compressed
     assert sum(b" stays" in (fact.value or b"") for fact in facts) == 2
 
 
-def test_a_fetch_unpacks_no_more_than_a_read_can_use(kafka):
-    """Sixty facts of a megabyte fit into one fetch."""
+def test_fetch_limits_the_number_of_decompressed_records(kafka):
+    """Sixty 1 MB facts compress well enough to fit into a single fetch."""
     cluster = kafka.topics(1, compression="zstd")
     facts = tuple(FactRecord(f"acme/memory/m@{version}", {}, b"x" * 1_000_000) for version in range(60))
 

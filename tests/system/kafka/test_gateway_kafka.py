@@ -75,7 +75,6 @@ class Caller:
 
 @pytest.fixture(scope="module")
 def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    """Return a deployment of four partitions."""
     base, redis, cluster = tmp_path_factory.mktemp("gateways"), RedisServer(), kafka.topics(4)
     with contextlib.ExitStack() as stack:
         stack.callback(redis.remove)
@@ -102,7 +101,7 @@ def caller(deployment: Deployment, tenant: str) -> Iterator[Caller]:
         yield Caller(one, other)
 
 
-def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
+def test_reads_fail_after_a_redis_flush_until_it_is_refilled(deployment: Deployment, caller: Caller) -> None:
     """Reads return 503 on /v1 and 500 on /api/v2, never an empty list."""
     kept = [caller.add(f"kept {number}").json()["id"] for number in range(5)]
     token = deployment.operate("tokens", "create", "--tenant", "t", "--user", "u")["token"]
@@ -128,7 +127,7 @@ def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment,
 
 @story
 async def test_a_gateway_notices_the_loss_of_a_partition_that_it_never_read(kafka, monkeypatch):
-    """The gateway sees the outcome of another gateway's first write, and then watches that checkpoint."""
+    """An idle gateway learns of a partition's first write from the outcome topic, and then tracks its checkpoint."""
     cluster, redis = await asyncio.to_thread(kafka.topics, 1), RedisServer()
     surround(monkeypatch, cluster, redis.url)
     async with contextlib.AsyncExitStack() as stack:
@@ -158,7 +157,7 @@ def test_a_write_through_one_gateway_is_immediately_visible_through_the_other(ca
 
 
 def test_guarantee_5_none_of_200_reads_after_wait_visible_is_stale(deployment, tenant):
-    """In each of five rounds, the projectors are held back while 20 users are written. Both gateways read each."""
+    """Five times, pause the projectors and write to 20 users, then read each user through both gateways."""
     token = deployment.operate("tokens", "create", "--tenant", tenant)["token"]
     cluster, users = deployment.cluster, [f"user-{number}" for number in range(20)]
 
@@ -191,7 +190,7 @@ def test_guarantee_5_none_of_200_reads_after_wait_visible_is_stale(deployment, t
 async def test_tasks_publish_to_kafka_in_order_and_read_their_writes(deployment, tenant):
     token = (await asyncio.to_thread(deployment.operate, "tokens", "create", "--tenant", tenant))["token"]
     cluster = deployment.cluster
-    # Each event is accepted only directly after the one before it.
+    # Each event expects the previous version, so reordering would be rejected.
     events = [MemoryEvent(user="ann", key="count", text=str(number), expected=number) for number in range(40)]
 
     async with (
@@ -204,7 +203,7 @@ async def test_tasks_publish_to_kafka_in_order_and_read_their_writes(deployment,
         assert [entry.text for entry in await memory.list(user="ann")] == [events[-1].text]
 
 
-def test_a_clients_publisher_has_the_rights_of_its_token_and_needs_no_wait(deployment, tenant):
+def test_client_publisher_enforces_token_permissions_and_writes_are_immediately_visible(deployment, tenant):
     token = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")["token"]
 
     with Memory(deployment.one.url, token=lambda: token) as one, Memory(deployment.other.url, token=token) as other:
@@ -239,7 +238,7 @@ def test_a_retry_on_another_gateway_returns_the_first_acceptance(caller: Caller)
     assert len(caller.other.get("/v1/memories").json()["value"]) == 1
 
 
-def test_of_two_concurrent_bodies_with_one_key_one_is_accepted_and_one_is_422(caller: Caller) -> None:
+def test_reusing_a_key_concurrently_with_different_bodies_rejects_one_with_422(caller: Caller) -> None:
     for round_ in range(5):
         with ThreadPoolExecutor(2) as threads:
             pair = [
@@ -267,7 +266,7 @@ def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: D
 def test_guarantee_7_a_session_hidden_through_one_gateway_is_hidden_on_the_other(
     deployment: Deployment, tenant: str
 ) -> None:
-    """Retrying an earlier write must not restore it."""
+    """Retrying an earlier write must not restore the deleted session."""
     token = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")["token"]
     headers = {"Authorization": f"Token {token}"}
     with (
@@ -290,7 +289,7 @@ def test_guarantee_7_a_session_hidden_through_one_gateway_is_hidden_on_the_other
             key = {"Idempotency-Key": f"once for {session}"}
 
 
-def test_a_write_that_is_not_projected_in_time_is_504_and_can_be_retried(
+def test_write_that_is_not_projected_in_time_returns_504_and_can_be_retried(
     deployment: Deployment, caller: Caller
 ) -> None:
     deployment.workers.pause()
@@ -336,7 +335,6 @@ def _sooner_or_later(caller: Caller, on: httpx.Client, text: str) -> httpx.Respo
 
 
 def test_the_latency_from_write_to_readable_is_printed(caller: Caller, record_property: Any) -> None:
-    """Writes are sent one at a time."""
     took = []
     for number in range(150):
         begun = time.perf_counter()

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 
 def ran(capsys: pytest.CaptureFixture[str], *arguments: str) -> str:
-    """Run a command, which must succeed; return what it printed."""
+    """Run a command that must succeed, and return its output."""
     code = main(arguments)
     said = capsys.readouterr()
     assert code == 0, said
@@ -93,7 +93,7 @@ def test_a_log_is_unchanged_after_moving_to_more_and_to_fewer_partitions(
 def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The current erasure list covers what was erased after the export."""
+    """Data erased after the export is erased again from the current erasure list."""
     monkeypatch.chdir(tmp_path)
     first, second = kafka.topics(2), kafka.topics(4)
     use(monkeypatch, first)
@@ -127,13 +127,13 @@ def test_guarantee_7_erasures_are_reapplied_to_an_older_export_on_kafka(
     assert [fact["headers"]["ce_subject"] for fact in facts if "retired" in fact["headers"]["ce_type"]] == [ids[3]]
     holds = [json.loads(fact["value"])["body"] for fact in facts if "person-held" in fact["headers"]["ce_type"]]
     assert {hold["user"] for hold in holds} == {"i4"}
-    ran(capsys, "erasures", "list", "list")  # the restored log goes on with the same list
+    ran(capsys, "erasures", "list", "list")  # the restored log can extend the same erasure list
     use(monkeypatch, kafka.topics(1))
     assert main(["erasures", "list", "list"]) == 1
     assert "another log" in capsys.readouterr().err
 
 
-def test_a_repartition_carries_the_holds_over_and_names_the_old_copies(kafka, tmp_path, monkeypatch, capsys):
+def test_repartition_preserves_legal_holds_and_lists_the_old_topics(kafka, tmp_path, monkeypatch, capsys):
     """The hold protects new agents' data in every partition, even with only sequencers running."""
     monkeypatch.chdir(tmp_path)
     old = kafka.topics(1)

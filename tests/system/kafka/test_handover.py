@@ -82,7 +82,7 @@ def test_writes_continue_however_long_the_next_owner_takes_to_catch_up(kafka, tm
     assert "is stopping before" not in caplog.text
 
 
-def test_the_standby_of_a_failed_sequencer_has_nothing_to_replay(kafka, tmp_path, caplog, monkeypatch):
+def test_standby_takes_over_from_a_failed_sequencer_without_replaying(kafka, tmp_path, caplog, monkeypatch):
     cluster, watch = kafka.topics(2), Instrumentation()
     fetch, waits_ms = Fetcher._proc_fetch_request, {}
 
@@ -119,5 +119,5 @@ def test_the_standby_of_a_failed_sequencer_has_nothing_to_replay(kafka, tmp_path
         await log.close()
 
     asyncio.run(run())
-    # A read of earlier facts waits for the previous fetch, which also delays writes.
+    # Fetches of facts must be short, because a read of earlier facts waits for the pending fetch and delays writes.
     assert waits_ms[cluster.topic(FACTS)] <= 200 < waits_ms[cluster.topic(COMMANDS)]

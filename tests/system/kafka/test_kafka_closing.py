@@ -65,7 +65,7 @@ async def read_for_group(cluster):
 
 
 async def fail_to_read(cluster):
-    """Stop during the backoff after a failed fetch, where cancellation interrupts the client's `stop`."""
+    """Stop a consumer while it backs off after a failed fetch, so that cancellation interrupts its `stop`."""
     consumer = await cluster.start_client(cluster.consumer())
     refused = asyncio.Event()
 

@@ -36,7 +36,7 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
 
 @pytest.fixture
 def mortal(broker: Broker) -> Cluster:
-    """Return topics of two partitions on it."""
+    """Create two-partition topics on the killable broker."""
     return replace(Kafka(broker.servers, broker).topics(2), poll=0.02, fetch_wait=20)
 
 

@@ -1,4 +1,4 @@
-"""Each kind of kill runs once under load. `make kill` repeats them and prints timings."""
+"""Run each kill scenario once under load. `make kill` repeats them and prints timings."""
 
 from __future__ import annotations
 

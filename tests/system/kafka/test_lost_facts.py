@@ -40,7 +40,7 @@ async def delete_first_fact(cluster):
 
 
 async def set_settings(cluster, topic, changes):
-    """Give a topic its declared settings, with these changes."""
+    """Reset a topic to its declared settings, with the given overrides."""
     admin = cluster.admin()
     await admin.start()
     try:
@@ -50,7 +50,7 @@ async def set_settings(cluster, topic, changes):
 
 
 async def put_off_compaction(cluster):
-    """Let erased usage records stay for a month."""
+    """Delay the compaction of erased usage records by a month."""
     await set_settings(cluster, USAGE, {"max.compaction.lag.ms": str(30 * 86_400_000)})
 
 
@@ -59,7 +59,7 @@ def count_changed_settings(worker, role="projector"):
     return float(page.partition(f'mnemolog_topic_settings_changed{{role="{role}"}} ')[2].split()[0])
 
 
-def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_answer(kafka, redis, tmp_path):
+def test_partition_with_deleted_facts_stops_instead_of_serving_partial_data(kafka, redis, tmp_path):
     cluster = kafka.topics(2)
     with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:
         worker, gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth")
@@ -84,7 +84,7 @@ def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_a
         assert http.get("/memories", params={"user": ANN}).status_code == 503
 
 
-def test_after_deleted_facts_are_given_up_no_erasure_leaves_their_rows(kafka, redis, tmp_path):
+def test_skipping_deleted_facts_requires_a_rebuild_to_remove_their_rows(kafka, redis, tmp_path):
     cluster = kafka.topics(2)
     skip = {"skip_facts": "0@0"}
     with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:

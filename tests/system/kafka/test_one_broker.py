@@ -40,7 +40,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def test_a_missing_transaction_coordinator_names_the_replication_setting(
     alone: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The client would otherwise wait silently for a transaction coordinator forever."""
+    """Without a timeout, the client would silently wait forever for a transaction coordinator."""
     monkeypatch.setattr(kafka_transaction, "_OPENING_TIMEOUT_SECONDS", _TIMEOUT)
     with pytest.raises(Unavailable, match=r"__transaction_state.*transaction\.state\.log\.replication\.factor"):
         asyncio.run(Writer(alone, 0).open())
@@ -49,7 +49,7 @@ def test_a_missing_transaction_coordinator_names_the_replication_setting(
 def test_a_missing_group_coordinator_names_the_replication_setting(
     alone: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The client would otherwise wait forever."""
+    """Without a timeout, the client would wait forever for a group coordinator."""
     monkeypatch.setattr(membership, "_COORDINATOR_TIMEOUT_SECONDS", _TIMEOUT)
 
     async def work(partition: int) -> None:

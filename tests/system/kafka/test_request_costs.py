@@ -1,4 +1,4 @@
-"""Request cost depends only on the answer, measured in Redis commands and bytes sent by Kafka."""
+"""A request's cost, in Redis commands and bytes sent by Kafka, depends only on the data that it returns."""
 
 import operator
 import os
@@ -53,7 +53,7 @@ def list_all_reads(ids, erasures):
         ("GET", "/events?user=cem&session=order", None),
         ("GET", "/events?user=cem&type=paid", None),
         ("GET", "/events?type=refunded", None),
-        # Ann's replay would read her space's slot, which contains everybody's sessions.
+        # Replay Cem instead of Ann, because the slot of Ann's space contains every user's sessions.
         ("GET", "/audit/replay?user=cem", None),
     ]
 
@@ -102,9 +102,9 @@ def test_request_costs_do_not_grow_with_other_users_data(kafka, tmp_path, reques
         return gaps == ["0.0"] * PARTITIONS
 
     def measure_all():
-        """Return each request's least cost: the polling of sequencer and projector adds a little to some samples."""
+        """Return each request's minimum cost, because background polling inflates some samples."""
         write(http, "POST", "/v1/memories/search", {"agentID": "assistant", "invokerID": "user-0-0", "query": "x" * 5})
-        until(is_indexed, 0.2)  # or the facts that the index still reads would be counted
+        until(is_indexed, 0.2)  # otherwise the indexer's reads would be counted
         samples = defaultdict(list)
         for read in list_all_reads(ids, erasures) * SAMPLES:
             samples[f"{read[1]} {read[2] or ''}".strip()].append(measure(read))
@@ -136,7 +136,7 @@ def test_request_costs_do_not_grow_with_other_users_data(kafka, tmp_path, reques
         assert statuses == [503, 200, 200], "a lost partition stops no other"
     allowed = {name: Cost(cost.commands * 2 + 60, 0, cost.sent * 1.5 + 300_000) for name, cost in small.items()}
     for name in ("forget", "/people/ann/erasure", "/people/ann/export"):
-        # These search the tenant for similar names, which costs one command per person index.
+        # These requests search the tenant for similar names, which costs one command per user index.
         allowed[name] = allowed[name]._replace(commands=allowed[name].commands + 8 * 72)
     assert {
         name: (small[name], cost) for name, cost in large.items() if any(map(operator.gt, cost, allowed[name]))

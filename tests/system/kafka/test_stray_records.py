@@ -26,7 +26,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 USERS = [next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2)]
-"""A user of each partition."""
+"""One user name for each partition."""
 NASTY = [
     None,
     b"",
@@ -167,7 +167,7 @@ def test_a_damaged_fact_stops_its_partition_until_it_is_set_aside(kafka, redis, 
         assert f"partition 0, offset {damaged}" in stack.run("audit", "verify", "--jobs", "1", **skip)
 
 
-def test_a_steady_stream_of_strays_does_not_keep_a_reader_from_reporting_them(kafka):
+def test_foreign_records_are_reported_even_while_more_keep_arriving(kafka):
     cluster = kafka.topics(1)
 
     async def run():

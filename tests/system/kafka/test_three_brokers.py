@@ -169,7 +169,7 @@ async def test_guarantee_9_a_broker_that_dies_or_hangs_is_replaced_and_loses_not
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(3):
                     await done.goes_on()
-            assert len(done.acknowledged) - before <= 8  # writes that were in flight
+            assert len(done.acknowledged) - before <= 8  # only in-flight writes may still complete
             await asyncio.to_thread(first.start)
             await done.goes_on()
         for sequencing in running.each:

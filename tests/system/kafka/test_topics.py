@@ -29,7 +29,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def prefix() -> str:
-    """Return a prefix that nobody has used."""
+    """Return an unused topic prefix."""
     return f"t{uuid.uuid4().hex[:8]}."
 
 
@@ -44,7 +44,7 @@ def test_the_check_passes_once_the_topics_are_created(kafka: Kafka, prefix: str)
 
 
 def test_create_does_not_change_an_existing_topic(kafka: Kafka, prefix: str) -> None:
-    """It reports the differences and creates the other topics."""
+    """`topics create` reports how the existing topic differs, and creates the missing ones."""
 
     async def made_by_hand() -> None:
         admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers)
@@ -95,7 +95,7 @@ def test_a_running_client_does_not_recreate_a_deleted_topic(kafka: Kafka, prefix
     [("memory.facts", {"cleanup.policy": "delete"}), ("memory.commands", {"cleanup.policy": "compact"})],
 )
 def test_no_worker_starts_on_topics_that_would_lose_data(kafka: Kafka, topic: str, setting: dict[str, str]) -> None:
-    """Facts would be deleted after a week, and commands replaced by later ones of the same slot."""
+    """The wrong cleanup policy would delete facts after a week, or compact away commands that share a slot."""
     where = kafka.topics(2, {topic: {"message.timestamp.type": "LogAppendTime", **setting}})
 
     async def started() -> None:
@@ -115,7 +115,7 @@ def test_no_worker_starts_without_its_topics(kafka: Kafka, prefix: str) -> None:
 
 
 def test_optional_settings_can_be_skipped_by_name(kafka: Kafka, prefix: str) -> None:
-    """The consequences are printed. Settings that prevent data loss cannot be skipped."""
+    """Skipping a setting prints its consequences. Settings that prevent data loss cannot be skipped."""
     accepted = ["compression.type", "min.cleanable.dirty.ratio"]
     code, said = kafka.command("create", partitions=1, prefix=prefix, accept=accepted)
     assert code == 0

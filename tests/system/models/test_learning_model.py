@@ -45,7 +45,7 @@ def endpoint(tmp_path):
             server.kill()
 
 
-def test_a_small_model_learns_the_chat_and_never_the_example(endpoint, tmp_path, monkeypatch):
+def test_small_model_learns_from_the_chat_but_not_from_the_prompt_example(endpoint, tmp_path, monkeypatch):
     for name, value in {"URL": endpoint, "MODEL": "small", "WAIT": "300"}.items():
         monkeypatch.setenv(f"MNEMOLOG_EXTRACT_{name}", value)
     with Memory(tmp_path / "data", model="hashing") as memory:

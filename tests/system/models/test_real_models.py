@@ -33,13 +33,13 @@ pytestmark = [
     pytest.mark.skipif(not PYTHON, reason="TEST_MODEL_CLIENTS names no Python with the clients of model APIs"),
 ]
 OFFLINE = {
-    "LITELLM_MODE": "PRODUCTION",  # Otherwise it reads `.env` files.
-    "LITELLM_LOCAL_MODEL_COST_MAP": "True",  # Otherwise it downloads these two tables.
+    "LITELLM_MODE": "PRODUCTION",  # Stops LiteLLM from reading `.env` files.
+    "LITELLM_LOCAL_MODEL_COST_MAP": "True",  # These two stop LiteLLM from downloading its tables.
     "LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS": "True",
     "HF_HUB_OFFLINE": "1",
 }
 LENIENT = "{% for message in messages %}<{{ message.role }}>{{ message.content }}\n{% endfor %}<assistant>"
-# The rule of Gemma's and Mistral's templates.
+# Roles must alternate, as in the Gemma and Mistral chat templates.
 STRICT = (
     "{% for message in (messages[1:] if messages[0].role == 'system' else messages) %}"
     "{% if message.role != ['user', 'assistant'][loop.index0 % 2] %}{{ raise_exception('roles must alternate') }}"
@@ -157,7 +157,7 @@ def test_llama_cpp_accepts_every_request_of_a_long_messy_chat(template, tmp_path
 
 
 @pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
-def test_llama_cpp_accepts_windows_with_steps_cuts_and_dates(tmp_path):
+def test_llama_cpp_accepts_prompts_with_tool_calls_truncation_and_dates(tmp_path):
     dice = random.Random(2)
     habits = [
         "answer",

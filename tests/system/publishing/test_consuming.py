@@ -41,7 +41,7 @@ async def abort_a_fact(cluster):
 
 
 def count_uncommitted(cluster):
-    """Return how many offsets the agent's commits are behind, without the marker that ends each partition."""
+    """Return the agent's total commit lag, excluding the transaction marker at the end of each partition."""
     partitions = [TopicPartition(cluster.topic(FACTS), number) for number in range(cluster.partitions)]
     group = f"{cluster.prefix}memory-copy"
     with closing(KafkaConsumer(bootstrap_servers=cluster.servers, group_id=group, enable_auto_commit=False)) as client:
@@ -49,7 +49,7 @@ def count_uncommitted(cluster):
 
 
 async def write_facts(cluster, facts, aborted=None):
-    """Write each fact in a transaction of its own, so that a marker follows it."""
+    """Write each fact in its own transaction, so that it is followed by a marker."""
     async with cluster.producer(transactional_id=cluster.prefix) as producer:
         for fact in facts:
             await producer.begin_transaction()
@@ -67,11 +67,11 @@ def run_agent(program, folder):
             agent.terminate()
 
 
-def test_the_example_is_exact_after_a_kill_and_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch):
-    """The second transaction is aborted. By itself, Faust skips only one gap per commit."""
+def test_example_consumer_recovers_from_a_kill_and_commits_all_applied_facts(kafka, tmp_path, monkeypatch):
+    """The second transaction is aborted, because Faust on its own skips only one offset gap per commit."""
     cluster = kafka.topics(1)
     surround(monkeypatch, cluster, "redis://127.0.0.1:1")
-    monkeypatch.setenv("BROKER_SESSION_TIMEOUT", "10")  # Kafka waits that long for the killed agent.
+    monkeypatch.setenv("BROKER_SESSION_TIMEOUT", "10")  # Seconds until Kafka evicts the killed agent.
     partition, copy = Partition(), tmp_path / "memories.db"
     facts = [partition.run(add_memory(f"text {number}")).facts[0] for number in range(100)]
     ids = [fact.headers["ce_subject"] for fact in facts]
@@ -129,8 +129,8 @@ app.main()
 """
 
 
-def test_a_table_counts_each_fact_once_across_a_restart_and_a_failure(kafka, tmp_path):
-    """The counting agent runs beside the guide's agent. Neither gets a tombstone or a stray record."""
+def test_faust_table_counts_each_fact_once_across_restarts_and_failures(kafka, tmp_path):
+    """A counting agent runs alongside the documented one. Neither receives tombstones or foreign records."""
     cluster = kafka.topics(1)
     _, program = read_programs("kafka/consuming.md")
     address = f'"{cluster.prefix}memory-copy", {cluster.servers!r}, topic_prefix={cluster.prefix!r}'
@@ -193,7 +193,7 @@ app.main()
         ("stream.filter(check).take(10, within=1)", "raise OSError", 1),
     ],
 )
-def test_a_failed_agents_worker_exits_and_commits_only_earlier_facts(kafka, tmp_path, loop, failure, status):
+def test_worker_exits_on_agent_failure_and_commits_only_earlier_facts(kafka, tmp_path, loop, failure, status):
     cluster = kafka.topics(1)
     partition = Partition()
     asyncio.run(write_facts(cluster, [partition.run(add_memory(f"text {number}")).facts[0] for number in range(40)]))
@@ -203,10 +203,10 @@ def test_a_failed_agents_worker_exits_and_commits_only_earlier_facts(kafka, tmp_
     worker = subprocess.run([sys.executable, "agent.py", "worker"], cwd=tmp_path, timeout=120, check=False)
 
     assert worker.returncode == status
-    assert 25 >= 40 - count_uncommitted(cluster) // 2 > 1  # With its marker, each fact has two offsets.
+    assert 25 >= 40 - count_uncommitted(cluster) // 2 > 1  # Each fact and its marker use two offsets.
 
 
-def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, tmp_path, monkeypatch):
+def test_both_example_consumers_track_updates_and_erasures_across_restarts(kafka, redis, tmp_path, monkeypatch):
     cluster = kafka.topics(2)
     asyncio.run(abort_a_fact(cluster))
     surround(monkeypatch, cluster, redis.url)

@@ -86,7 +86,7 @@ class Script:
 
 
 def normalize_facts(facts: Sequence[FactRecord], commands: Sequence[str]) -> list[str]:
-    """Return the facts of the script's commands in its order, ids numbered as they appear, times and hashes blanked."""
+    """Return the script's facts in command order, with ids numbered sequentially and times and hashes masked."""
     place = {command: number for number, command in reversed(list(enumerate(commands)))}
     erased = {fact.key for fact in facts if fact.value is None}  # Kafka compacts these later
     ours = [f for f in facts if f.key not in erased and f.headers.get("command") in place]
@@ -108,7 +108,7 @@ def normalize_facts(facts: Sequence[FactRecord], commands: Sequence[str]) -> lis
 def over_http(
     tmp_path_factory: pytest.TempPathFactory, exported_models: Path
 ) -> Iterator[tuple[Script, list[FactRecord]]]:
-    """Return the script after it has run on the embedded server, and the facts in its folder."""
+    """Run the script against the embedded server, and return it with the stored facts."""
     base = tmp_path_factory.mktemp("alike")
     with Embedded(base, exported_models).serve("--no-auth", model="hashing") as server:
         with Publisher(server.url) as agent:
@@ -120,7 +120,7 @@ def over_http(
 
 @pytest.fixture
 def on_folder(tmp_path: Path) -> tuple[Script, list[FactRecord]]:
-    """Return the script after it has run through `Memory.publisher()`, and the folder's facts."""
+    """Run the script through `Memory.publisher()`, and return it with the stored facts."""
     with Memory(tmp_path / "folder", model="hashing") as memory:
         script = Script(memory.publisher())
         script.run()
@@ -135,7 +135,7 @@ async def _facts(folder: FolderFiles) -> list[FactRecord]:
         await log.close()
 
 
-def test_one_script_gives_the_same_facts_on_every_transport(
+def test_same_script_produces_the_same_facts_on_every_transport(
     over_http: tuple[Script, list[FactRecord]], on_folder: tuple[Script, list[FactRecord]], kafka: Kafka, tmp_path: Path
 ) -> None:
     """Compares all headers, bodies and outcomes, including erasures, rejections and retries."""

@@ -41,7 +41,7 @@ def test_guarantee_9_a_killed_server_neither_loses_nor_duplicates_a_command(
             receipts = []
             for number in range(3_000):
                 receipts.append(agent.add_memory(agent="a", invoker="i", content=f"number {number}"))
-                if number == 1_000:  # Kill it when some commands are decided, and most are still to come.
+                if number == 1_000:  # Kill the server while most commands are still pending.
                     assert get_subject(agent.outcome(receipts[500], WAIT))
                     killing.start()
             outcomes = agent.outcomes(receipts, WAIT)

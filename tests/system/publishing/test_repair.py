@@ -1,4 +1,4 @@
-"""`topics dead-letters --events` returns the events of a bad deploy, and `publish` sends them again."""
+"""`topics dead-letters --events` recovers the events from a bad deployment, and `publish` resends them."""
 
 import asyncio
 import base64
@@ -68,7 +68,7 @@ def test_the_documented_repair_stores_each_event_once_under_its_original_sender(
     send_data("a", "memories", text="a", channel="web")
     send_data("old", "memories", key="home", text="old", channel="web")
     send_data("new", "memories", key="home", text="new", channel="web")
-    send_data("new", "memories", key="home", text="new")  # The corrected program has resent it.
+    send_data("new", "memories", key="home", text="new")  # Already resent by the fixed program.
     send_data("q", "conversations", conversation="c", messages=[{"role": "user", "text": "q"}], channel="web")
     send_data("r", "conversations", conversation="c", messages=[{"role": "assistant", "text": "r"}], question="q")
     send_data("e", "events", session="s", type="paid", channel="web")
@@ -84,7 +84,7 @@ def test_the_documented_repair_stores_each_event_once_under_its_original_sender(
                 await asyncio.wait([typing], timeout=0.2)
             assert "4 accepted, 1 repeated (accepted before), 1 rejected, 0 not valid" in typing.result()
 
-            # The corrected program sends one of them again.
+            # The fixed program resends one of the repaired events.
             send_data("a", "memories", text="a")
             await forward(cluster)
             await sequencers.drain()
@@ -112,7 +112,7 @@ def test_all_events_that_kafka_keeps_are_printed_once_and_in_order(cluster, monk
     assert [event["id"] for event in print_events(capsys, "--last", "2")[0]] == ["248", "249"]
 
 
-def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluster, tmp_path, capsys):
+def test_dead_letter_export_is_filtered_by_sender_and_event_type(cluster, tmp_path, capsys):
     async def decide():
         await forward(cluster)
         async with Sequencers(cluster, tmp_path) as sequencers:
@@ -136,7 +136,7 @@ def test_only_the_senders_malformed_events_of_the_plain_types_are_printed(cluste
     ]
     send(cluster, *printed, *others)
     attributes = {f"ce_{name}": text for name, text in json.loads(make_event("binary")).items() if name != "data"}
-    # Headers are ignored for a structured event, which is what `publish` would read.
+    # A structured event's headers are ignored, matching how `publish` would read it.
     send(cluster, json.dumps(WRONG).encode(), others[3], headers=headers_of(attributes))
     asyncio.run(decide())
 

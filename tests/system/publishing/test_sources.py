@@ -54,7 +54,7 @@ EVENTS = [
 ]
 
 
-def test_a_file_of_already_posted_events_counts_as_retries_even_if_sources_share_ids(tmp_path, capsys):
+def test_republishing_events_from_a_file_is_idempotent_even_if_sources_share_ids(tmp_path, capsys):
     events = [make_event("1", "memories.add.v1", source, text=f"From {source}.") for source in ("shop", "support")]
     file = tmp_path / "outbox.jsonl"
     file.write_text("".join(json.dumps(event) + "\n" for event in events))
@@ -67,7 +67,7 @@ def test_a_file_of_already_posted_events_counts_as_retries_even_if_sources_share
     assert "0 accepted, 2 repeated" in capsys.readouterr().out
 
 
-def test_two_sources_may_use_the_same_ids_except_for_turns(tmp_path, caplog):
+def test_event_ids_are_scoped_by_source_except_for_turns(tmp_path, caplog):
     events = [*EVENTS, make_event("4", "events.add-many.v1", session="order", events=[{"type": "paid"}] * 2)]
     others = [event | {"source": "agent/support"} for event in events]
     with serve_folder(tmp_path) as url:
@@ -81,7 +81,7 @@ def test_two_sources_may_use_the_same_ids_except_for_turns(tmp_path, caplog):
         assert caplog.text.count("more than one source") == 1
 
 
-def test_a_retry_across_the_upgrade_stores_nothing_before_or_after_an_erasure(tmp_path):
+def test_events_retried_after_an_upgrade_are_not_stored_again(tmp_path):
     folder, release = tmp_path / "data", tmp_path / "release"
     release.mkdir()
     source = unpack_release("5c20a730", release)

@@ -1,4 +1,4 @@
-"""What managed services demand: tokens for Kafka, and a Redis Cluster with TLS that redirects to IP addresses."""
+"""Test features required by managed services: Kafka token logins, and TLS Redis Cluster redirects to IP addresses."""
 
 import asyncio
 import base64
@@ -71,7 +71,7 @@ def test_both_clients_log_in_with_one_token(secured, tmp_path, monkeypatch, caps
 
 
 @pytest.mark.parametrize(("name", "trusted"), [("localhost", True), ("elsewhere.test", False)])
-def test_a_redirect_to_an_address_is_checked_against_the_configured_name(name, trusted, tmp_path, request):
+def test_redirect_to_an_ip_address_verifies_the_configured_hostname(name, trusted, tmp_path, request):
     authority, ports, nodes = Authority(tmp_path), [(free_port(), free_port()) for _ in range(2)], []
     for host, (port, bus) in zip(("localhost", name), ports, strict=True):
         pair = authority._issue(str(port), [(x509.SubjectAlternativeName([x509.DNSName(host)]), False)])

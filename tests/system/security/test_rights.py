@@ -57,7 +57,7 @@ MEMORIES = 600
 
 
 def rules(prefix: str) -> list[ACL]:
-    """Return the rules of the page, for topics of a prefix."""
+    """Return the documented ACLs for topics with the given prefix."""
     found = []
     for role, kind, name, operations in ROW.findall(PAGE.read_text("utf-8")):
         how = ACLResourcePatternType.PREFIXED if name.endswith("*") else ACLResourcePatternType.LITERAL
@@ -69,13 +69,12 @@ def rules(prefix: str) -> list[ACL]:
 
 
 class Roles:
-    """Processes, each logged in as the role that it has."""
+    """Starts processes that each log in to Kafka with their own role."""
 
     def __init__(self, secured: Secured, cluster: Cluster, folder: Path, stack: ExitStack) -> None:
         self.secured, self.cluster, self.folder, self.stack = secured, cluster, folder, stack
 
     def settings(self, role: str) -> dict[str, object]:
-        """Return the settings of a role."""
         return {
             **self.secured.settings,
             "kafka": self.cluster.servers,
@@ -89,7 +88,7 @@ class Roles:
         }
 
     def start(self, role: str, *command: str) -> Path:
-        """Start a process; return where it logs."""
+        """Start a process, and return the path of its log."""
         log, file = self.folder / f"{role}.log", self.folder / f"{role}.toml"
         file.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in self.settings(role).items()))
         arguments = [*command, "--config", str(file), "--data", str(self.folder / role)]
@@ -153,7 +152,7 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
         own = replace(roles.cluster, options=roles.options(role))
         assert asyncio.run(has_inbox(own))
         asyncio.run(wait_forwarded(own, 120))
-    for role, readable in (("sequencer", False), ("gateway", False), (USER, True)):  # An audit works for all three.
+    for role, readable in (("sequencer", False), ("gateway", False), (USER, True)):  # No role raises an error.
         assert bool(asyncio.run(read_dead_letters(replace(roles.cluster, options=roles.options(role))))) is readable
     roles.stack.close()  # stopping makes the gateway flush its usage log
     for log in logs:

@@ -1,4 +1,4 @@
-"""`mnemolog demo` runs, and neither leaves nor removes data in an existing deployment."""
+"""`mnemolog demo` runs against an existing deployment without leaving or removing any data."""
 
 import json
 import re
@@ -42,7 +42,7 @@ def test_the_demo_runs_on_a_folder(monkeypatch):
 @pytest.mark.parametrize(
     ("program", "code"), [(["-m", "mnemolog.runtime.cli"], 0), (["-c", FAILING_DEMO], 3)], ids=["whole", "failing"]
 )
-def test_the_demo_leaves_an_existing_folder_with_only_its_own_tenant(tmp_path, monkeypatch, request, program, code):
+def test_demo_leaves_no_trace_in_an_existing_folder(tmp_path, monkeypatch, request, program, code):
     data = tmp_path / "data"
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_DATA", str(data))

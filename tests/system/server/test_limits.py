@@ -101,7 +101,7 @@ def test_guarantee_10_a_codec_that_is_not_a_charset_is_rejected(tenants, charset
     assert tenants[0].post("/memories", content=json.dumps(MEMORY), headers=headers).status_code == 415
 
 
-def test_a_revoked_credential_gets_nothing_more_from_its_open_feed(server, tenants):
+def test_revoking_a_credential_stops_its_open_change_feed(server, tenants):
     token = create_token(server, "two", "auditor")
     with (
         connect(server, token) as auditor,

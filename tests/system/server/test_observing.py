@@ -57,7 +57,7 @@ class Collector:
         return {"OTEL_EXPORTER_OTLP_ENDPOINT": where, "OTEL_BSP_SCHEDULE_DELAY": "200"}
 
     def spans(self, trace: str) -> dict[str, tuple[str, str, str]]:
-        """Return service, own id and parent's id of each span of a trace, by name."""
+        """Return each span's service, id and parent id for a trace, keyed by span name."""
         found = {}
         for request in list(self.received):
             for resource in request.resource_spans:
@@ -88,7 +88,7 @@ def environment(**more: str) -> dict[str, str]:
 
 
 def memory(canary: str) -> dict[str, object]:
-    """Return a memory whose every text is a canary."""
+    """Return a memory with the canary string in every field."""
     return {"agentID": canary, "invokerID": canary, "content": canary, "metadata": {canary: canary}}
 
 
@@ -150,7 +150,7 @@ def test_a_trace_is_propagated_through_the_topics(
 
 
 def test_the_log_reports_when_search_is_ready(tmp_path: Path) -> None:
-    """The model loads slowly, so the operator needs to see when it is done."""
+    """Loading the model is slow, so operators need to see when it has finished."""
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=environment())
     try:
         server.wait_ready()

@@ -26,12 +26,12 @@ pytestmark = pytest.mark.system
 
 CHECKS = "not_a_server_error,content_type_conformance,response_schema_conformance"
 ENDS = ("/api/v2/memory/{space}/", "/api/v2/memory/{space}/sessions/{session}/")
-"""Deleting these would break the remaining requests."""
+"""Resources that must not be deleted, because later requests need them."""
 
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """Start a server that embeds by hashing, and grants keys."""
+    """Start a server that uses the hashing embedder and issues key grants."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MNEMOLOG_MODEL", "hashing")
         patch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
@@ -42,7 +42,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 
 def described(server: ServerProcess, path: Path, ids: dict[str, list[Any]]) -> Path:
-    """Write the server's document to a file, with these ids in its paths."""
+    """Write the server's OpenAPI document to a file, with these ids as its path parameters."""
     with urllib.request.urlopen(f"{server.url}/openapi.json", timeout=20) as answer:  # noqa: S310 -- our own server
         document = json.loads(answer.read())
     for name, methods in document["paths"].items():
@@ -52,7 +52,7 @@ def described(server: ServerProcess, path: Path, ids: dict[str, list[Any]]) -> P
             for parameter in operation["parameters"]:
                 if parameter["in"] == "path" and parameter["name"] in ids:
                     parameter["schema"] = {"enum": ids[parameter["name"]]}
-    # A question's parts come back as they were sent, also those that OpenAI's protocol does not have.
+    # Content parts are returned as sent, including types that OpenAI's protocol does not define.
     schemas = document["components"]["schemas"]
     for message in (schemas["PromptMessage"], schemas["BegunTurn"]["properties"]["dialogue"]["items"]):
         message["anyOf"][-1]["properties"]["content"]["anyOf"][-1].pop("items")

@@ -56,7 +56,7 @@ def count_withdrawn(memory, rule):
 
 
 @pytest.mark.parametrize(("runtime", "people"), [("folder", 1_000), ("kafka", 250)])
-def test_the_undo_for_many_people_is_killed_halfway_and_completed(runtime, people, start_server, request, capsys):
+def test_shared_memory_undo_can_be_completed_after_a_crash(runtime, people, start_server, request, capsys):
     if runtime == "kafka":
         request.getfixturevalue("workers")
     server = start_server()

@@ -24,7 +24,6 @@ MIB = 1 << 20
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """Start a server that embeds by hashing."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MNEMOLOG_MODEL", "hashing")
         started = ServerProcess(tmp_path_factory.mktemp("slow") / "data").wait_ready()
@@ -57,7 +56,6 @@ def resident(server: ServerProcess) -> int:
 
 
 def count(api: Api) -> int:
-    """Return how many memories there are."""
     return int(api("GET", "/v1/memories?$top=0&$count=true").body["@odata.count"])
 
 
@@ -77,7 +75,7 @@ def test_guarantee_10_a_half_sent_request_stores_nothing_and_blocks_nobody(serve
 
 
 def test_a_client_that_disconnects_before_the_response_does_not_affect_others(server: ServerProcess, api: Api) -> None:
-    """Its write is stored at most once."""
+    """A disconnected client's write is stored at most once."""
     before = count(api)
     for number in range(20):
         body = json.dumps({**INVOKER, "content": f"hung up {number}"}).encode()
@@ -120,7 +118,7 @@ def test_memory_is_bounded_under_200_connections(server: ServerProcess, api: Api
     ids=["head", "trailer"],
 )
 def test_endless_headers_are_rejected_without_being_buffered(server: ServerProcess, api: Api, begun: bytes) -> None:
-    """This applies to both headers and trailers."""
+    """The size limit applies to both headers and trailers."""
     assert api.add(1).status == 201
     before = resident(server)
     with connected(server) as endless:
@@ -158,7 +156,7 @@ def test_guarantee_10_the_body_of_a_request_with_an_http_2_upgrade_header_is_rea
         one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         one.sendall(sent[:cut])
         if cut is not None:
-            assert api.ready().status == 200  # the server has read what came before
+            assert api.ready().status == 200  # let the server read the first part
             one.sendall(sent[cut:])
         answered = b"".join(iter(lambda: one.recv(MIB), b""))
     assert (answered.count(b"HTTP/1.1 201"), answered.count(b"HTTP/1.1 ")) == (1, 2 + text.count("HTTP/1.1 "))

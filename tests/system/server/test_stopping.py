@@ -60,7 +60,7 @@ def test_an_interrupt_ends_a_server_that_is_loading_its_model(
 
 @pytest.mark.parametrize("loading", [False, True])
 def test_a_second_interrupt_leaves_no_process(tmp_path: Path, endless: str, *, loading: bool) -> None:
-    """It may cut short the wait for one component, but the others are still stopped."""
+    """A second interrupt may cut short one component's shutdown, but the others are still stopped."""
     interrupted(tmp_path, 2, endless if loading else "hashing")
     with SequencingLock(FolderFiles(tmp_path / "data")):
         pass

@@ -1,4 +1,4 @@
-"""Every route, command and MCP tool stays within its memory bound on a tenth of one team's data."""
+"""Every route, command and MCP tool stays within its memory limit on the team benchmark at 10% scale."""
 
 import csv
 import sys
@@ -10,7 +10,7 @@ from tests.support.benchmarks import run_benchmark
 
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("runtime", ["embedded", "kafka"])
-def test_no_step_exceeds_its_memory_bound(runtime, request, tmp_path):
+def test_team_benchmark_stays_within_its_memory_limits(runtime, request, tmp_path):
     if sys.platform != "linux":
         pytest.skip("memory is read from /proc")
     table = tmp_path / "table.tsv"
@@ -22,6 +22,6 @@ def test_no_step_exceeds_its_memory_bound(runtime, request, tmp_path):
 
     with table.open(encoding="utf-8") as file:
         rows = {row["name"]: row for row in csv.DictReader(file, delimiter="\t")}
-    # The bounds only mean something if the audit reads returned more data than the server may hold.
+    # The limits are only meaningful if the audit response is larger than the server may buffer.
     assert int(rows["GET /audit/history since the start"]["bytes"]) > 25_000_000
     assert not any(row["faults"] for row in rows.values())

@@ -40,7 +40,7 @@ def search_files(folder, points):
 
     found = set()
     for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
-        with suppress(FileNotFoundError):  # The server may be deleting it.
+        with suppress(FileNotFoundError):  # The server may have just deleted the file.
             content = path.read_bytes().rstrip(b"\0")
             place = "write-ahead log" if "wal" in path.parts else "segments"
             found.update((needle, place) for needle in needles if needle in content)

@@ -63,7 +63,7 @@ class Deployment:
     workers: list[VectorsWorker] = field(default_factory=list)
 
     def start_worker(self, **more: str) -> VectorsWorker:
-        """Start one more vectors worker, with further variables."""
+        """Start another vectors worker, with extra environment variables."""
         port, number = free_port(), len(self.workers)
         with pytest.MonkeyPatch.context() as patch, (self.base / f"vectors-{number}.log").open("ab") as log:
             surround(patch, self.cluster, self.redis.url, qdrant=self.qdrant.url, health_port=str(port), **more)
@@ -91,7 +91,6 @@ class Deployment:
         until(lambda: [worker.shares() for worker in workers], 0.1, accept=are_spread, timeout=TIMEOUT)
 
     def add(self, agent: str, content: str, *, on: int = 0) -> str:
-        """Add a memory; return its id."""
         body = {"agentID": agent, "invokerID": "i", "content": content}
         answer = httpx.post(f"{self.gateways[on].url}/v1/memories", json=body, trust_env=False, timeout=30)
         assert answer.status_code == 201, answer.text
@@ -118,7 +117,7 @@ def searched(gateway: ServerProcess, agent: str, text: str, threshold: float) ->
 
 @pytest.fixture(scope="module")
 def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    """Return a deployment of four partitions that is ready."""
+    """Return a running deployment with four partitions."""
     qdrant = start_own()
     base, redis, cluster = tmp_path_factory.mktemp("qdrant"), RedisServer(), kafka.topics(4)
     with contextlib.ExitStack() as stack:
@@ -185,7 +184,7 @@ def test_guarantee_9_a_vectors_worker_killed_under_load_loses_nothing(
 
 
 @pytest.mark.usefixtures("pair")
-def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Deployment) -> None:
+def test_qdrant_outage_fails_searches_with_503_but_not_reads_or_writes(deployment: Deployment) -> None:
     """The gateways stay ready, and search catches up once Qdrant is back."""
     before = deployment.add("away", "before")
     deployment.qdrant.kill()
@@ -250,7 +249,7 @@ def test_a_vectors_worker_without_qdrant_exits_and_names_the_variable(tmp_path: 
 
 @pytest.mark.usefixtures("pair")
 def test_searches_stay_correct_during_a_migration_on_gateways_of_either_model(deployment: Deployment) -> None:
-    """This holds until the old index is dropped."""
+    """Gateways with the old model keep working until the old index is dropped."""
     ids = {deployment.add("migrated", f"kept {number}", on=number % 2) for number in range(20)}
     assert deployment.found("migrated", "kept 7")
     model, done, wrong = "all-MiniLM-L6-v2", threading.Event(), list[str]()

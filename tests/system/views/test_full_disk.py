@@ -23,7 +23,7 @@ TEXT = "a-text-to-forget"
 
 
 class Views:
-    """A projector's clients of a Kvrocks whose files are on `disk`."""
+    """A projector's clients for a Kvrocks server that stores its files on `disk`."""
 
     def __init__(self, disk, url):
         self.disk = disk
@@ -100,7 +100,7 @@ def test_a_full_disk_is_reported_as_a_full_disk(run, views):
     views.leave_free(0)
 
     async def fill():
-        for _ in range(100):  # The write-ahead log has reserved some room.
+        for _ in range(100):  # The write-ahead log has preallocated some space.
             await views.add_row()
 
     with pytest.raises(WriteRefused, match=r"the disk of the state store is full .*: enlarge its volume"):

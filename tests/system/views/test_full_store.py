@@ -26,7 +26,7 @@ def make_texts(count):
 
 
 class Site:
-    """A worker and a gateway, on a Redis that has little room."""
+    """A worker and a gateway on a Redis with a low memory limit."""
 
     def __init__(self, stack, redis):
         self.stack, self.redis = stack, redis
@@ -55,7 +55,7 @@ class Site:
         return float(re.search(r'^mnemolog_store_used_ratio\{resource="memory"\} (\S+)', metrics, re.MULTILINE)[1])
 
     def fill_to(self, ratio):
-        """Add ballast, ignoring temporary peaks in Redis's buffers."""
+        """Fill Redis with dummy keys up to `ratio`, ignoring temporary spikes in its buffers."""
         used = min(self.redis.info("memory")["used_memory"] for _ in range(300))
         for _ in range(round(ratio * LIMIT - used) >> 16):
             self.redis.setrange(f"ballast-{secrets.token_hex(4)}", 65_000, "x")
@@ -108,7 +108,7 @@ def test_guarantee_7_a_full_store_refuses_additions_and_can_be_emptied(site):
 
 
 def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
-    """A router could forward the whole backlog before any of it reaches the views."""
+    """Without backpressure, the router could forward the whole backlog before any of it reached the views."""
     cluster = site.stack.cluster
     with closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
 
@@ -130,7 +130,7 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
 
 
 def test_a_projector_that_stalls_below_the_limit_is_reported(site):
-    """The command topic accepts everything, and this command exceeds the store's remaining space."""
+    """A command published directly to Kafka bypasses the capacity check, and exceeds the store's free space."""
     site.redis.delete(*site.redis.keys("ballast-*"))
     limit = site.redis.info("memory")["used_memory"] + (2 << 20)
     site.redis.config_set("maxmemory", limit)

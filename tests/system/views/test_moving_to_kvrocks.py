@@ -1,4 +1,4 @@
-"""A deployment moves its views from Redis to Kvrocks as the manual says, and then erases there."""
+"""A deployment migrates its views from Redis to Kvrocks as documented, and erasure still works afterwards."""
 
 import pytest
 

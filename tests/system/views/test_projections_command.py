@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 
 def run(*arguments: str) -> tuple[int, str]:
-    """Run `mnemolog …`; return its exit code and what it printed."""
+    """Run `mnemolog …`, and return its exit code and output."""
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed), contextlib.redirect_stderr(printed):
         code = main(arguments)
@@ -57,13 +57,10 @@ def deployment(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     redis.remove()
 
 
-def test_views_in_redis_are_rebuilt_beside_the_live_ones(
+def test_redis_views_are_rebuilt_alongside_the_live_version(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A rebuild that differs from manually changed views is activated only with `--accept`.
-
-    This holds with one job or several.
-    """
+    """If the live views were edited by hand, a rebuild is only activated with `--accept`, for any number of jobs."""
     names = {told("clients", "create", "--tenant", f"tenant {n}")["id"] for n in range(8)}
     status = told("projections", "status")
     assert status["live"] == "1"

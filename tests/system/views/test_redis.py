@@ -58,7 +58,7 @@ async def test_guarantee_9_killing_redis_during_batches_loses_and_duplicates_not
 
 @story
 async def test_guarantee_5_reads_from_a_flushed_redis_fail_until_it_is_refilled(server: RedisServer) -> None:
-    """No read is silently empty, and the refill starts without a new fact."""
+    """Reads never silently return nothing, and the refill starts without waiting for a new fact."""
     here = Deployment(server, seed=12)
     await here.history.more(200)
     await here.project()
@@ -213,7 +213,7 @@ async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisS
 @pytest.mark.parametrize("step", ["fill", "drop version 1"])
 @story
 async def test_guarantee_7_the_leftovers_of_a_killed_rebuild_are_deleted(server: RedisServer, step: str) -> None:
-    """No erasure would reach those rows. A running rebuild's rows are kept."""
+    """Erasures would never reach an abandoned rebuild's rows. A running rebuild's rows must be kept."""
     here = Deployment(server, seed=26)
     await here.history.more(200)
     await here.project()
@@ -239,7 +239,7 @@ async def test_guarantee_7_the_leftovers_of_a_killed_rebuild_are_deleted(server:
 
 @story
 async def test_guarantee_6_one_of_two_concurrent_rebuilds_is_refused(server: RedisServer) -> None:
-    """Both would fill the same version, and the second would drop the first one's rows."""
+    """Concurrent rebuilds would fill the same version, and the second would drop the first one's rows."""
     here = Deployment(server, seed=25)
     await here.history.more(200)
     await here.project()

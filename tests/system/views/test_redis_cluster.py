@@ -102,7 +102,7 @@ async def test_guarantee_6_views_in_a_cluster_match_the_log(cluster: str) -> Non
 
 @story
 async def test_a_read_of_a_half_moved_partition_is_correct_or_fails_with_the_cause(cluster: str) -> None:
-    """Rows and indexes leave the node one by one, while the checkpoint stays."""
+    """Rows and indexes move to the other node one at a time, and the checkpoint moves last."""
     history, corner, memory = await Told(31, 1).more(12), Corner(cluster), MemoryStore()
     store = corner.store()
     await project([Projector(history.log, store), Projector(history.log, memory)])

@@ -51,7 +51,7 @@ def test_guarantee_7_the_files_count_as_clean_only_when_every_master_has_rewritt
                 assert await views.apply(partition, at, [op], Checkpoint(at + 1, Position(0, at + 1))) == "applied"
         assert list_soiled() == nodes
 
-        (failing.folder / "dump.rdb").mkdir()  # This makes its snapshot fail.
+        (failing.folder / "dump.rdb").mkdir()  # A directory in this place makes the snapshot fail.
         assert failing.ask("CONFIG", "SET", "stop-writes-on-bgsave-error", "no") == "+OK"
         assert not await files.step()
         assert await files.find_oldest_drop()
@@ -67,7 +67,7 @@ def test_guarantee_7_the_files_count_as_clean_only_when_every_master_has_rewritt
     asyncio.run(story())
 
 
-def test_a_probe_names_the_partitions_of_a_lost_node_until_it_is_back(cluster):
+def test_health_probe_reports_a_lost_nodes_partitions_until_it_recovers(cluster):
     settings, nodes = cluster
 
     async def story():

@@ -37,7 +37,7 @@ class Pair:
         self.address.symlink_to(server.url.removeprefix("unix://"))
 
     def copied(self) -> None:
-        """Wait until the replica has what the master has."""
+        """Wait until the replica has caught up with the master."""
         until(lambda: self.master.ask("DBSIZE") == self.replica.ask("DBSIZE"), 0.02, timeout=_TIMEOUT)
 
 
@@ -75,7 +75,7 @@ async def test_guarantee_5_reads_from_a_promoted_replica_fail_until_it_has_caugh
 
 @story
 async def test_a_demoted_master_is_reported_and_abandoned(pair: Pair) -> None:
-    """Its connections stay open and still serve reads, so the client must reconnect to the address."""
+    """A demoted master keeps serving reads on open connections, so the client must reconnect."""
     here = Deployment(pair, seed=19)
     await here.history.more(20)
     await here.project()

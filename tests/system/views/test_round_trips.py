@@ -1,4 +1,4 @@
-"""A turn waits for few round trips to Redis."""
+"""Limit the number of sequential Redis round trips per turn."""
 
 import pytest
 
@@ -39,7 +39,7 @@ def count_round_trips(relay, chat, question):
     return relay.round_trips - before
 
 
-def test_a_turn_needs_at_most_twenty_sequential_reads_and_a_follow_up_24(memory, relay):
+def test_turn_needs_at_most_20_sequential_reads_and_a_follow_up_at_most_24(memory, relay):
     memory.add("Ann grows tomatoes in her garden.", user="ann")
     memory.add("Ann wants short answers.", user="ann", pinned=True)
     memory.conversation("old", user="ann").begin_turn("The tomatoes grow in my garden.").finish("Water the tomatoes.")
@@ -48,10 +48,10 @@ def test_a_turn_needs_at_most_twenty_sequential_reads_and_a_follow_up_24(memory,
     counts = []
 
     def count_fewest():
-        """Take two more turns. A new connection or periodic work can only add to their counts."""
+        """Run two more turns, and return the minimum counts. Reconnects and periodic work only add round trips."""
         chat = memory.conversation(str(len(counts)), user="ann")
         counts.append([count_round_trips(relay, chat, question) for question in (REQUEST, FOLLOW_UP)])
         return [min(column) for column in zip(*counts, strict=True)]
 
-    count_round_trips(relay, memory.conversation("first", user="ann"), REQUEST)  # Later turns also check its answer.
+    count_round_trips(relay, memory.conversation("first", user="ann"), REQUEST)  # Later turns also check this answer.
     until(count_fewest, accept=lambda fewest: 0 < fewest[0] <= 20 and fewest[1] <= 24, timeout=120)

@@ -23,7 +23,7 @@ SECRET = "xylophonquartz"
 
 
 def store_history(http):
-    """Return the paths of a memory and a message with the secret word. They are the oldest, so blocks cover them."""
+    """Store a history, and return the paths of the secret memory and message. They are old enough to be in blocks."""
     memory = write(http, "POST", "/v1/memories", ANN | {"content": SECRET})
     message = write(http, "POST", "/v1/messages", ANN | {"messageGroup": "chat", "role": "USER", "content": SECRET})
     for start in range(0, MESSAGES, 50):
@@ -38,7 +38,7 @@ def store_history(http):
 
 
 def read_blocks(client, version):
-    """Return the span and the fields of each stored block of words, by the key of its index."""
+    """Return the span and fields of each stored word block, grouped by index key."""
     blocks = {}
     for key in client.keys(f"*:v{VERSION}:{version}:*}}:b:*"):
         for field, value in client.hgetall(key).items():
@@ -50,7 +50,7 @@ def read_blocks(client, version):
 
 
 def wait_for_blocks(client, version):
-    """Wait until few of Ann's memories and messages are in no block; return how many blocks have the secret word."""
+    """Wait until most of Ann's rows are in blocks, and return the number of blocks that contain the secret word."""
 
     def read_complete_blocks():
         blocks = read_blocks(client, version)
@@ -67,7 +67,8 @@ def record_commands(client):
     """Yield a list that receives every command that Redis runs, including those from scripts."""
     commands = []
     with client.monitor() as monitor:
-        # The client's own pattern loses all arguments after one that ends in a backslash, as one packed id in 256 does.
+        # The client's default regex drops all arguments after one that ends in a backslash, as 1 in 256 packed ids
+        # does.
         monitor.command_re = re.compile(r'"((?:[^"\\]|\\.)*)"')
         yield commands
         client.echo("enough")
@@ -76,7 +77,7 @@ def record_commands(client):
 
 
 def watch_searches(client, http, query):
-    """Search memories and messages; return the hits, how many rows were read for their words, and what was written."""
+    """Search memories and messages. Return the hits, the number of rows scanned for words, and any Redis writes."""
     with record_commands(client) as commands:
         question = {"user": "ann", "agent": "assistant", "query": query}
         hits = [write(http, "POST", path, question) for path in ("/memories/search", "/messages/search")]
@@ -84,17 +85,17 @@ def watch_searches(client, http, query):
     is_page = False
     for command in commands:
         if command.startswith(("EVAL", "ZRANGE")):
-            # Words are read from a score onwards. A search that waits for its vectors also reads rows, but by rank.
+            # Word scans read by score range. A search that waits for vectors also reads rows, but by rank.
             is_page = command.startswith("ZRANGE") and " BYLEX " in command
         if is_page and re.match(r"GET \S+}:r:", command):
             paged_rows.add(command)
     writing = {name.upper() for name in client.acl_cat("write")}
     writes = [command[:200] for command in commands if command.partition(" ")[0] in writing]
-    # After a rebuild, the projector asks every few seconds for its turn to rewrite Redis' files.
+    # Ignore the file-rewrite lock, which the projector polls every few seconds after a rebuild.
     return hits, len(paged_rows), [command for command in writes if not re.match(r"SET \S+:rewriting ", command)]
 
 
-def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_them(kafka, redis, tmp_path):
+def test_guarantee_7_projector_maintains_word_blocks_and_gateways_only_read_them(kafka, redis, tmp_path):
     old = unpack_release("e4da470", tmp_path / "release")
     cluster = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}.")
     with (
@@ -107,7 +108,7 @@ def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_the
         for process in earlier:
             process.stop()
 
-        # An upgrade, without any search.
+        # Upgrade the deployment. Blocks must be built without any search.
         stack.run("topics", "create")
         projector = stack.start("worker", "projector")
         assert wait_for_blocks(client, 1) == 2

@@ -23,11 +23,11 @@ def are_split(one: dict[int, str] | None, other: dict[int, str] | None) -> bool:
 
 
 def read_readiness(node: Node) -> int:
-    """Return the status of a node's readiness."""
+    """Return the status code of a node's readiness check."""
     return httpx.get(f"{node.url}/health/ready", trust_env=False, timeout=5).status_code
 
 
-def test_a_worker_is_ready_while_it_works_and_says_what_it_waits_for(
+def test_worker_health_reports_readiness_and_what_it_is_waiting_for(
     kafka: Kafka, redis: RedisServer, tmp_path: Path
 ) -> None:
     """Without Redis, a projector stays live but is not ready. A second projector shares its partitions."""

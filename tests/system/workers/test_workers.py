@@ -15,11 +15,10 @@ from tests.support.redis_servers import RedisServer
 pytestmark = pytest.mark.system
 WORKER = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all"]
 TIMEOUT = 150.0
-"""In seconds. Kafka's client alone waits 40 for a missing topic."""
+"""Timeout in seconds. The Kafka client alone waits 40 seconds for a missing topic."""
 
 
-def test_a_worker_without_its_topics_ends_with_an_error(redis: RedisServer, kafka: Kafka, tmp_path: Path) -> None:
-    """The nonzero exit code lets a supervisor notice the failure."""
+def test_worker_exits_with_an_error_if_its_topics_are_missing(redis: RedisServer, kafka: Kafka, tmp_path: Path) -> None:
     settings = {
         "MNEMOLOG_KAFKA": kafka.servers,
         "MNEMOLOG_TOPIC_PREFIX": "nobody-made-these.",
