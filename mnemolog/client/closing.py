@@ -56,7 +56,8 @@ async def _release_after(tools: Collection[asyncio.Task[Any]], transport: Transp
             await asyncio.wait(tools)
         await outbox.aclose()
         await transport.aclose()
-    except asyncio.CancelledError:  # A closing loop cancels its tasks, but waits for its threads.
+    except asyncio.CancelledError:
+        # Finish in a thread, because a closing event loop cancels its tasks but waits for its threads.
         await asyncio.to_thread(_release, transport, outbox)
         raise
 

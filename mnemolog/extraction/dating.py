@@ -41,7 +41,7 @@ _DATE = re.compile(
     rf"|(?:{_DAY} (?:of )?)?(?:{_MONTH})(?: {_DAY})?(?:,? \d{{4}})?)\b"
 )
 """A date as models write it: "2025-06-10", "10.6.2025", "Tuesday", "10 June 2025" or "June 10th, 2025"."""
-_ABBREVIATION_LETTERS = 3  # "Tuesday" is not invented if somebody has said "tue".
+_ABBREVIATION_LETTERS = 3  # Compare prefixes of this length, so that "tue" counts as mentioning Tuesday.
 
 
 def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
@@ -52,7 +52,7 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
     if is_english(text) and not _RELATIVE_TIME.search(text):
         return None
     moment = datetime.fromisoformat(to_text(time))
-    with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
+    with suppress(OverflowError):  # Stay in UTC if the conversion would go out of range.
         moment = moment.astimezone(zone)
     return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
 
@@ -77,7 +77,7 @@ def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
         names = _CALENDAR_WORD.findall(sentence)
     elif is_english(said):
         names = [single or plural for single, plural in _WEEKLY.findall(sentence)]
-    else:  # The sentence may translate the day's name.
+    else:  # We can't check other languages, because the model may have translated the weekday.
         return False
     prefixes = {name if name.isdigit() else name[:_ABBREVIATION_LETTERS] for name in names}
     return not all(re.search(rf"\b{prefix}", said, re.IGNORECASE) for prefix in prefixes)

@@ -39,7 +39,7 @@ class TranscriptLine(NamedTuple):
     def measure(self) -> int:
         """Return the line's size. Digits count three times, because many tokenizers use one token per digit."""
         text = self.format()
-        return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1  # 1 for the line break
+        return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1  # plus one byte for the line break
 
 
 def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
@@ -51,7 +51,7 @@ def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:
         while (length := part.measure()) > size and len(part.text) > 1:
             part = part._replace(text=part.text[: max(1, len(part.text) * size // length)])
 
-        # Cut at the best gap in the second half: a line break, a sentence's end, or a space. 0 means not found.
+        # Cut in the second half of the part, preferring a line break, then the end of a sentence, then a space.
         if start + len(part.text) < len(line.text):
             ends = (part.text.rfind(gap, len(part.text) // 2) + 1 for gap in ("\n", ". ", "\u3002", " "))
             part = part._replace(text=part.text[: next(filter(None, ends), None)])

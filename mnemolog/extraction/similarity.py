@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from mnemolog.projections.words.content_words import find_content_words
 
-# Most learned sentences begin with "The user", which would make them all look similar.
+# Strip the leading "The user" from learned sentences, because it would make them all look similar.
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
 # A sentence's mean cosine with these texts is used as its baseline.
 _UNRELATED_TEXTS = (
@@ -21,7 +21,7 @@ _UNRELATED_TEXTS = (
     "The parcel arrives on Monday.",
 )
 _STEM_LETTERS = 5
-_NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6  # on the scale of `measure_similarities`
+_NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6  # thresholds for the scores from `measure_similarities`
 
 Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 """Returns a normalised vector for each text, or None if the model is unavailable."""

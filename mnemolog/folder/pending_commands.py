@@ -102,10 +102,13 @@ class PendingCallers:
 
 _BATCH_COMMANDS = 500
 _PROPOSALS_ALONE, BESIDE = 50, 3
-"""The proposals per round when idle and while users are writing. Raising the latter to 15 tripled write latency."""
+"""The number of proposals per round when idle, and while users are writing.
+
+Raising the second limit to 15 tripled write latency.
+"""
 _WRITING_SECONDS = 1.0
 """How long after a user's last command users still count as writing."""
-# Rule 2: after a round with this many commands, wait for more in pauses of this length.
+# After a round with at least `_CROWD_COMMANDS` commands, poll for more every `_PAUSE_SECONDS`.
 _CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
 
@@ -115,7 +118,7 @@ class PendingQueue:
     def __init__(self) -> None:
         self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
         self._proposals: deque[PendingCommand] = deque()
-        self._expected_commands = 0  # the size of the last round, if it was large enough for rule 2
+        self._expected_commands = 0  # the size of the last round, if it reached `_CROWD_COMMANDS`
         self._last_write_at = 0.0
 
     def put(self, command: PendingCommand) -> None:

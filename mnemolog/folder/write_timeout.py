@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
 _MIN_CHECK_SECONDS = 0.05
-"""Prevents busy polling when a write is paused just before its deadline."""
+"""The minimum polling interval, which avoids busy-waiting if a write is paused just before its deadline."""
 
 
 class WriteTimeout:

@@ -40,7 +40,8 @@ class History:
         if state.may_be_fork:
             self._inherit(step.position if step else self._transcript.measure())
         if has_answered and state.is_new and (prompt := self._read_last_prompt(PENDING)):
-            state.question = prompt["id"]  # The state was lost, but the answer must still accept its prompt.
+            # The state was lost, so recover the pending prompt that this answer must accept.
+            state.question = prompt["id"]
 
         if last is not None:
             self._settle_last_turn(last, step, has_answered=has_answered, turn_id=turn_id)
@@ -49,7 +50,7 @@ class History:
         state.transcript_bytes = self._transcript.measure()
 
     def withdraw_legacy_prompt(self) -> None:
-        """Withdraw a pending prompt left by 0.3.0 without any state, because a new message would make it visible."""
+        """Withdraw a pending prompt that release 0.3.0 stored, because adding a message would make it visible."""
         if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
 
@@ -111,13 +112,13 @@ class History:
     def _withdraw(self, start: int, end: int) -> None:
         """Withdraw this range of turns. Inherited turns are left unchanged in the parent conversation."""
         turns = self._state.turns
-        # A turn has no timestamp if its hooks have failed to store anything.
+        # Skip turns without a timestamp, for which nothing was stored.
         timestamps = (turn["stored"] for turn in turns[start:end] if not turn["is_inherited"])
         if since := next(filter(None, timestamps), None):
             if turns[start]["is_pending"]:
-                self._undo(since, until=since)  # A blocked prompt is a single message.
+                self._undo(since, until=since)  # A blocked turn only contains its prompt.
             elif end < len(turns) and (next_time := turns[end]["stored"]):
-                self._undo(since, until=_step_back(next_time))  # Rewound turns end just before the next turn.
+                self._undo(since, until=_step_back(next_time))  # Undo everything before the next turn.
             else:
                 self._undo(since, until=None)
         self._state.drop_turns(start, end)
@@ -138,13 +139,13 @@ class History:
             return
         state.may_be_fork = False
 
-        # If the transcript does not name the parent, look for the conversation that has its last prompt.
+        # If the transcript doesn't name the parent, find the conversation that contains the last inherited prompt.
         is_named = origin.session not in {None, self._conversation["name"]}
         parent = state.read_other(str(origin.session)) if is_named else state.find_other(origin.last_step)
         if parent is None:
             return
 
-        # This copy of the parent's state is never saved.
+        # Drop the parent's turns after the branch point. This is safe because we never save this copy of its state.
         parent.drop_turns(_count_inherited(parent.turns, origin), len(parent.turns))
         state.inherit(parent)
 
@@ -160,7 +161,8 @@ def _has_reached_model(turn: TurnState, step: PromptStep | None, *, has_answered
     if step is not None:
         return has_answered or step.has_reached_model
 
-    # A prompt that was typed during a turn may be blocked, and that turn still ends with an answer.
+    # An answer only proves that the turn's first prompt reached the model. A prompt typed mid-turn may still have been
+    # blocked.
     may_be_same_turn = turn_id is None or turn["id"] is None or turn_id == turn["id"]
     return has_answered and turn["opens_turn"] and may_be_same_turn
 

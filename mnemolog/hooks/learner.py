@@ -36,7 +36,7 @@ def keep_learning(folder: Path, program: str, seconds: float) -> None:
     process = subprocess.Popen(  # noqa: S603 -- our own module
         [sys.executable, "-P", "-m", __name__],
         stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,  # Otherwise the agent would wait for this process too.
+        stdout=subprocess.DEVNULL,  # The agent would wait for any process that inherits its pipe.
         stderr=subprocess.DEVNULL,
         cwd=folder.anchor,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},

@@ -15,7 +15,7 @@ def downgrade_request(request: dict[str, Any], error: Refused) -> bool:
     if "pending" in refused:  # Up to 0.3.0
         del request["pending"], request["metadata"][PENDING]
         request["metadata"][NEEDS_REPLY] = True
-    elif "sparing" in refused:  # Up to 0.2.0, which does not hide the turns about rules either
+    elif "sparing" in refused:  # Servers up to 0.2.0, which also need a filter to hide turns about rules
         del request["sparing"]
         request["where"] = {ABOUT_RULES: {"$ne": True}}
     else:

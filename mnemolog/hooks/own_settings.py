@@ -61,7 +61,8 @@ def apply_own_settings(folder: Path) -> OwnSettings:
     settings = _read_settings(folder)
     used_key = json.loads(settings.program or "{}").get("extract_key")
     if used_key in {None, key}:
-        with suppress(OSError):  # A hook that sees a partial file just reads the settings again.
+        # The write needn't be atomic, because a hook that reads a partial file falls back to the settings.
+        with suppress(OSError):
             _locate_saved(folder, variables).write_text(json.dumps([_replace_key(settings, None), bool(used_key)]))
     return settings
 

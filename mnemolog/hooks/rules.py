@@ -62,7 +62,7 @@ class Rules:
                 except Refused as error:
                     if error.reason not in {"not-found", "key-reused"}:
                         raise
-                    continue  # An interrupted hook already pinned it, and it was later erased or changed.
+                    continue  # An interrupted hook already pinned this rule, and it has since been erased or changed.
             elif (metadata := self._add_seal(rule["metadata"], rule["text"])) != rule["metadata"]:
                 rule = self._caller.call_with_retry("memories.update", {"id": rule["id"], "metadata": metadata})
             rules[_fold(text)] = rule

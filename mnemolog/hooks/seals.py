@@ -37,7 +37,7 @@ def _write_key(path: Path) -> None:
     try:
         draft.touch(0o600)
         draft.write_text(os.urandom(_KEY_BYTES).hex())
-        fsync_path(draft)  # An empty key after a power cut would never be replaced.
+        fsync_path(draft)  # Otherwise a power cut could leave an empty key file, which is never replaced.
         os.link(draft, path)
     finally:
         draft.unlink(missing_ok=True)

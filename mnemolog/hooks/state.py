@@ -145,7 +145,8 @@ class HookState:
         Without a transcript, no later hook could detect that the prompt was blocked, so it counts as accepted.
         """
         last = self.turns[-1] if self.turns else None
-        equal_count = sum(turn["key"].startswith(key) for turn in self.turns)  # A prompt may recur within a turn.
+        # The same prompt can be sent more than once in a turn, so number the repeats to keep their keys unique.
+        equal_count = sum(turn["key"].startswith(key) for turn in self.turns)
         turn = TurnState(
             key=f"{key}-{equal_count}" if equal_count else key,
             id=turn_id,
@@ -197,7 +198,8 @@ class HookState:
         """Record that the agent has dropped its history."""
         self._drop_given(0, len(self.given))
         self.has_begun |= bool(self.turns)
-        self.turns = [turn for turn in self.turns[-1:] if turn["is_pending"]]  # A turn may be compacted halfway.
+        # Keep a pending turn, because compaction can happen mid-turn.
+        self.turns = [turn for turn in self.turns[-1:] if turn["is_pending"]]
         self.may_be_fork = False
         self.erased = []
         self.in_view = 0
@@ -217,7 +219,7 @@ class HookState:
         import tempfile  # Imported lazily, because it is slow and rarely needed.
 
         name = f"mnemolog-{self._path.name}.{topic}"
-        for preferred in (self._path.parent, None):  # None stands for the temporary folder.
+        for preferred in (self._path.parent, None):  # None means the system's temporary folder.
             with suppress(OSError):
                 folder = preferred or Path(tempfile.gettempdir())
                 make_private_folder(folder)

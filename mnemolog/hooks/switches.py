@@ -21,7 +21,7 @@ def is_switched_off(event: dict[str, Any]) -> bool:
     if choice not in (*_ON, *_OFF):
         message = "MNEMOLOG_HOOKS must be on or off"
         raise MnemologError(message)
-    # Claude Code may have left the folder in which it was started.
+    # Check the project folder too, because Claude Code may have changed its working directory.
     folders = {event.get("cwd") or ".", os.environ.get("CLAUDE_PROJECT_DIR")}
     return choice in _OFF or any(find_switched_off(Path(folder)) for folder in folders if folder)
 

@@ -129,7 +129,7 @@ class Transcript:
 
     def _read_forward(self, start: int) -> Iterator[tuple[int, bytes]]:
         with suppress(OSError, ValueError):
-            if self.measure() > start:  # This skips pipes and devices, which could block the hook.
+            if self.measure() > start:  # Pipes and devices have no size, so we never block on one.
                 with Path(self.path).open("rb") as file:
                     position = file.seek(start)
                     for line in file:
@@ -142,7 +142,8 @@ class Transcript:
         with suppress(OSError, ValueError), Path(self.path).open("rb") as file:
             partial_line = b""
             while end > 0:
-                size = min(max(_BLOCK_BYTES, len(partial_line)), end)  # Doubling keeps the cost of a long line linear.
+                # Double the read size within a long line, to avoid quadratic copying.
+                size = min(max(_BLOCK_BYTES, len(partial_line)), end)
                 end = file.seek(end - size, os.SEEK_SET)
                 partial_line, *lines = (file.read(size) + partial_line).split(b"\n")
                 yield from reversed(lines)
@@ -172,7 +173,7 @@ def _is_claude_prompt(row: Row, turn: str | None) -> bool:
         return False
 
     attachment = _get_fields(row, "attachment")
-    if attachment.get("type") == "queued_command":  # Typed while Claude was working.
+    if attachment.get("type") == "queued_command":  # The user typed this while Claude was working.
         return attachment.get("commandMode") in (None, "prompt")
 
     content = _get_fields(row, "message").get("content")
@@ -180,7 +181,7 @@ def _is_claude_prompt(row: Row, turn: str | None) -> bool:
     text = "\n".join(part["text"] for part in parts if isinstance(part, dict) and isinstance(part.get("text"), str))
     if row.get("type") != "user" or not (extract_typed(text) or text.startswith("<command-message>")):
         return False
-    # A fork copies its parent's prompts under its own `promptId`.
+    # Prefer `turnPromptId`, because a fork copies its parent's prompts under a new `promptId`.
     return turn is None or row.get("turnPromptId", row.get("promptId", turn)) == turn
 
 

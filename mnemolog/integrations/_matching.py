@@ -14,7 +14,7 @@ from mnemolog.integrations._prompts import CONTEXT_BLOCK
 _MAX_PAIRS = 50
 """The maximum number of recent texts to align, because the cost is quadratic."""
 _PAIR_BONUS = 0.01
-"""Lets a completely rewritten text keep its position. It is too small to outweigh real similarity."""
+"""A small bonus for each pairing, so that a completely rewritten text can still be matched by its position."""
 
 
 @dataclass(frozen=True, slots=True)

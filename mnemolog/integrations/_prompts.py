@@ -39,7 +39,8 @@ from typing import Any
 from mnemolog.client import Context, ContextItem
 
 _log = logging.getLogger("mnemolog.integrations")
-# A guard may have masked words in the block, escaped its tags or truncated it. Blocks contain no empty lines.
+# Matches a context block, even if a guard has masked words, escaped the tags or truncated it. An empty line also ends
+# the match, since blocks never contain one.
 CONTEXT_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?|\n\n|\Z)\s*", re.DOTALL)
 
 
@@ -102,7 +103,8 @@ def remove_context(text: str, context: Context, question: str) -> str:
     if CONTEXT_BLOCK.search(text):
         return CONTEXT_BLOCK.sub("", text, count=1)
 
-    # The block's tags are gone, so drop each paragraph with recalled text that was not in the question.
+    # A guard has removed the block's tags, so drop any paragraph that contains recalled text that wasn't in the
+    # question.
     recalled = [words for item in context.items if (words := _flatten(item.text)) not in _flatten(question)]
     return "\n\n".join(
         paragraph for paragraph in text.split("\n\n") if not any(words in _flatten(paragraph) for words in recalled)

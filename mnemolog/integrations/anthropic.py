@@ -176,7 +176,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise ToolError(message)
         await self._check_directory(new_path)
 
-        for file in files:  # copy everything first, so that an interruption loses nothing
+        for file in files:  # Copy all files before deleting any, so that an interruption can't lose data.
             path = new_path + str(file.key)[len(old_path) :]
             await self._memory.add(
                 file.text, user=self._user, agent=self._agent, key=path, metadata=file.metadata, expected=0

@@ -135,7 +135,8 @@ class MnemologMemoryStore(MemoryStore):
 
         content = repair_text(content)
         metadata = metadata and to_json_values(metadata)
-        for spelling in dict.fromkeys([content, content.strip()]):  # earlier releases did not strip
+        # Also look for the unstripped text, which earlier releases used for the key.
+        for spelling in dict.fromkeys([content, content.strip()]):
             key = f"strands/{hashlib.sha256(spelling.encode()).hexdigest()}"
             if entry := await find_by_key(self._memory, self._user, self._agent, key):
                 return (
@@ -143,7 +144,7 @@ class MnemologMemoryStore(MemoryStore):
                     if metadata in (None, entry.metadata)
                     else await self._memory.update(entry.id, metadata=metadata)
                 )
-        # After the loop, `key` is the key for the stripped text.
+        # `key` is now the hash of the stripped text, since the loop tried that last.
         return await self._memory.add(content, user=self._user, agent=self._agent, key=key, metadata=metadata)
 
     def get_tools(self) -> list[AgentTool]:

@@ -131,7 +131,8 @@ class ScopedSearch:
             return await self._find_memories(scope, question, topic, query), MessageAnswer([])
 
         plan, recent = await self._messages.plan(partition, scope, question)
-        # A follow-up is encoded with the turns that it continues. Both searches then share one encoding.
+        # Encode a follow-up together with the turns that it continues. The message and memory searches share the
+        # encoding.
         if len(question.turns) > 1 and self._queries.may_have_tokens:
             query = self._add_level(self._encode_thread(question, recent))
         else:
@@ -146,7 +147,7 @@ class ScopedSearch:
     ) -> SearchAnswer:
         """Return the owner's best memories for a context, followed by any matching shared memories."""
         own = self._memories.find(self._find_partition(scope), scope, ask_for_memories(question, topic), query)
-        if not question.with_shared or topic.is_overview:  # An overview is only about the user.
+        if not question.with_shared or topic.is_overview:  # Overviews don't include shared memories.
             return await own
 
         shared = self._find_shared(scope._replace(invoker=SHARED), ask_for_shared(question, topic), query)
@@ -224,7 +225,7 @@ class ScopedSearch:
     def _add_level(self, query: LazyEncoding) -> LazyEncoding:
 
         async def encode_with_level(embedded_text: str) -> Encoding:
-            encoding = await query.get()  # The model's name is known once it is loaded.
+            encoding = await query.get()  # Encode first, because the model's name is unknown until it has loaded.
             return add_small_talk_level(self._embedder.model, embedded_text, encoding)
 
         return LazyEncoding(encode_with_level, query.text, self._wait)

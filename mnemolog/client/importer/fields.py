@@ -151,7 +151,7 @@ def parse_message(
         opens_turn = role == "user" and bool(raw_text.strip())
         return Skipped(opens_turn=opens_turn) if clean else explain_skip(fields, *ROLE_FIELDS, "type")
 
-    # Known products only store internal data here.
+    # Ignore the metadata in exports from known products, because it only contains their internal data.
     metadata = None if clean else as_dict(fields.get("metadata")) or None
     return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw_text)
 
@@ -187,7 +187,7 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
     yield Chat(
         identifier or title or f"{source.stem}/{first_message_hash}",
         messages,
-        "id" if identifier and not identifier.isdigit() else "guess",  # numeric ids restart in each file
+        "id" if identifier and not identifier.isdigit() else "guess",  # numeric ids are only unique within a file
         title or None,
         find_name(about, *USER_FIELDS),
         source.find_time(about, (*TIME_FIELDS, "update_time", "updated_at")),

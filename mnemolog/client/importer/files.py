@@ -121,7 +121,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     for member in archive.infolist():
         name = _parse_member_name(member)
         if _is_portal_archive(name) and not is_hidden(name):
-            # A nested archive barely compresses, so this also excludes the size of its images.
+            # Only count the bytes gained by decompression. This leaves out images, which barely compress.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
             if unpacked_bytes <= MAX_UNPACKED:
                 inner_files = _list_inner_archive(archive, member, f"{path}/{name}", archives)
@@ -228,9 +228,9 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
 
     def is_export(file: ExportFile) -> bool:
         if not chatgpt_folders.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
-            return False  # an upload, which could be about anyone
+            return False  # Skip uploaded files, which could be about anyone.
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
-            return False  # OpenMemory's duplicate, which has no owner
+            return False  # OpenMemory also exports a copy without user ids, so skip it.
         return file.path.suffix.lower() not in _ASSETS
 
     return list(filter(is_export, files))

@@ -77,7 +77,7 @@ class MemoryWriter:
             self._waiting_rows[item.agent].setdefault(item.table, []).append(SharedRow(item, item.forms))
             return
 
-        if item.former_key:  # Only set for memories from Markdown files.
+        if item.former_key:  # `former_key` is only set for memories from Markdown files.
             self._origins_by_memory[_identify(item)].add(item.metadata[ORIGIN])
             self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
         self._queue(item, former=item)
@@ -114,7 +114,8 @@ class MemoryWriter:
 
     def _queue(self, item: ExportedMemory, former: ExportedMemory) -> Row | None:
         """Count a memory, and return its queued row if it needs to be written. Invalid memories are reported."""
-        # Flush before a repeated key, so that it is compared with what its first occurrence stored.
+        # Flush the batch if it is full or already contains this key, so that the item is compared with the latest
+        # stored version.
         if _identify(item) in self._pending or len(self._pending) == BATCH_ITEMS:
             self.flush()
 
@@ -155,7 +156,8 @@ class MemoryWriter:
             self._superseded.append(old)
             return None
 
-        # The former form is stored unchanged. Update it in place if the key is the same, or else replace it.
+        # The row is stored, unedited, in an older format. Update it in place if the key is the same, and otherwise
+        # replace it.
         self._old_rows.setdefault(old.id, (old, []))[1].append(item)
         row = _make_row(item, old) if item.key == old.key else self._plan_memory(item, has_expired=False)
         return row | {"pinned": True} if row and old.pinned else row
@@ -277,7 +279,8 @@ def _make_row(item: ExportedMemory, stored: Entry | None) -> Row:
 def _is_same(stored: Entry, item: ExportedMemory) -> bool:
     if stored.text != item.text:
         return False
-    if item.former_key and ORIGIN in stored.metadata:  # A paragraph may be in several files, so compare only its text.
+    # Ignore the metadata for Markdown paragraphs, since the same paragraph may appear in several files.
+    if item.former_key and ORIGIN in stored.metadata:
         return True
     expires = datetime.fromisoformat(item.expires) if item.expires else None
     return stored.expires == expires and _drop_bookkeeping(stored.metadata) == _drop_bookkeeping(item.metadata)

@@ -74,7 +74,8 @@ class Owners:
             self._collect_hints(item)
             return replace(item, user=user)
 
-        # This is provisional. If no second account appears, `assign` imports the spooled items.
+        # Count the item as skipped for now. If the export turns out to have only one account, `assign` imports it from
+        # the spool.
         self._left_out[owner] += 1
         if self._find_only_account():
             spool.write(_pickle_item(item, owner))

@@ -47,7 +47,7 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
     section = [rule for rule in new_rules if rule.origin == pinned.origin and _share_section(rule, pinned)]
     for line in pinned.lines:
         words = _find_words(line)
-        # Ties go to the first rule, so a line that is already in a successor does not pin another rule.
+        # List the existing successors first so that they win ties. This avoids pinning a second rule for the same line.
         closest = max([*successors, *section], key=partial(_rate_line, line, words), default=None)
         if closest and closest not in successors and len(words & closest.words) >= max(_LEAST_SHARE * len(words), 1):
             successors.append(closest)
@@ -55,7 +55,7 @@ def find_successors(pinned: Rule, old_rules: Sequence[Rule], new_rules: Sequence
 
 
 def _share_section(rule: Rule, other: Rule) -> bool:
-    """Return whether `rule` is at or below the headings of `other`. Table rows never are."""
+    """Return whether `rule` is in the same section as `other`, or in a subsection. Always false for table rows."""
     is_row = any(ONE_ROW in line for line in rule.lines)
     return not is_row and f"{rule.headings} / ".startswith(f"{other.headings} / ")
 

@@ -67,7 +67,7 @@ class ClaudeFolders:
         transcripts = self._transcripts[folder] or map(describe_file, filter(Path.is_file, folder.glob("*.jsonl")))
         working_folders = list(dict.fromkeys(filter(None, map(_read_working_folder, transcripts))))
 
-        # A transcript may have been moved here from another project. Claude Code also deletes old ones.
+        # Transcripts alone aren't reliable: they can be moved between projects, and Claude Code deletes old ones.
         matching = (path for path in working_folders if _flatten(path) == folder.name)
         on_disk = list(islice(_find_on_disk(Path(folder.anchor), folder.name), 2))
         if path := next(chain(matching, on_disk if len(on_disk) == 1 else [], working_folders), None):
@@ -79,7 +79,7 @@ def _describe_project(folder: str) -> Project:
     with suppress(OSError, ValueError):
         if Path(folder).is_absolute():
             path = Path(folder)
-            # A deleted work tree's repository cannot be found, unless the work tree was inside it.
+            # If the work tree was deleted, we can only find its repository if the work tree was nested inside it.
             is_gone = not find_work_tree(path).exists()
             return Project(name_project(path), is_off=find_switched_off(path) is not None, is_guessed=is_gone)
     # A path from another operating system must not be resolved against the working directory.

@@ -81,7 +81,7 @@ class Restatements:
 
         if page is not None:
             return None
-        # Its file may have been renamed.
+        # The memory's file may have been renamed, so look for the same text without the file name.
         text = entry.text.removeprefix(name_subject(str(entry.metadata.get("source")))).lstrip(" /:")
         keys = [key for key in self._by_unnamed_text.get(remove_layout(text), ()) if key not in self._stored_keys]
         return Restatement(keys) if keys else None
@@ -109,7 +109,7 @@ class Restatements:
         if not all(self._has_line(page, line) for line in lines):
             return None
 
-        # Only the units under the memory's headings can be its new forms.
+        # Only consider units whose headings appear in the memory.
         all_words = set(_WORD.findall(entry.text))
         candidates = {
             key: unit
@@ -166,7 +166,7 @@ def _find_merger(words: Sequence[str], units: Mapping[str, Unit], stored_words: 
     overlaps = {key: len(set(words).intersection(_WORD.findall(unit.body))) for key, unit in units.items()}
     best = max(overlaps, key=lambda key: overlaps[key], default=None)
     if best is None or overlaps[best] <= len(set(words)) / 2:
-        return Restatement([])  # The memory was mostly markup.
+        return Restatement([])  # No unit has more than half of its words, so the memory was mostly markup.
 
     best_words = _WORD.findall(units[best].body)
     is_extended = _is_subsequence(words, best_words) and not stored_words.issuperset(best_words)
@@ -185,4 +185,4 @@ def _join_words(text: str) -> str:
 
 def _is_subsequence(part: Iterable[str], whole: Iterable[str]) -> bool:
     rest = iter(whole)
-    return all(word in rest for word in part)  # `in` consumes the iterator, which enforces the order.
+    return all(word in rest for word in part)  # `in` consumes the iterator, so the words must appear in order.

@@ -111,7 +111,7 @@ class TableForms:
             return None
 
         table = entry.metadata.get(TABLE)
-        # Tagging may have replaced the metadata.
+        # If the memory was edited after the import, its metadata may have lost the table hash.
         if table == memory.table or (table is None and is_changed_here(entry)):
             return entry
 

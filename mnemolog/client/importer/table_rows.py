@@ -21,7 +21,10 @@ from mnemolog.domain.text.page_subjects import LABEL_COLUMNS
 _MEMORY_FIELDS = ("memory", "fact", "note")
 _ANSWER_FIELDS = ("answer", "answers")
 TEXT_COLUMNS = (*_MEMORY_FIELDS, *TEXT_FIELDS, *_ANSWER_FIELDS)
-"""Don't change this order, because a user's memories are identified by their text."""
+"""The columns that may contain a row's text, in order of preference.
+
+Don't change the order, because a user's memories are identified by their text.
+"""
 _SHARED_TEXT_COLUMNS = ("memory", "fact", *_ANSWER_FIELDS, *TEXT_FIELDS, "note")
 """The columns that may contain a shared row's text, in order of preference."""
 _PARSED_COLUMNS = frozenset((*USER_FIELDS, *MORE_USER_FIELDS, *EXPIRY_FIELDS, "agent", "agent_id", "metadata"))
@@ -130,7 +133,7 @@ def parse_row(cells: Sequence[Cell]) -> dict[str, Any]:
     """Return the non-empty cells by column name."""
     row: dict[str, Any] = {cell.name: cell.value for cell in cells if cell.name and cell.value}
     if "memory" in row and row.get("id", "").isdigit():
-        del row["id"]  # row numbers are not unique across tables, so use the text
+        del row["id"]  # Row numbers aren't unique across tables, so identify the row by its text.
     if "date" in row and "time" in row:
         row["time"] = f"{row.pop('date')} {row['time']}"
     for name in row.keys() & {"metadata", "categories", "tags"}:

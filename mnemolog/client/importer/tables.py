@@ -19,7 +19,7 @@ from mnemolog.domain.values.errors import Malformed
 
 _SAMPLE_LINES = 500  # how many lines to read to decide whether `author` contains roles
 _LEAST_ROLE_SHARE = 1 / 3
-"""Chats use a role name for at least the assistant's messages. Articles rarely have authors with such names."""
+"""The fraction of `author` values that must be role names, such as "assistant", for a table to count as a chat."""
 _TITLE_LINES = 20  # The header must be within this many lines.
 _MAX_CELL_CHARACTERS = 16 << 20
 
@@ -97,7 +97,8 @@ def _read_cells(lines: Iterable[str], header: _Header) -> Iterator[Record | Prob
             values = next(rows)
         except StopIteration:
             return
-        except Malformed as error:  # The rest of the file is lost, so its subjects are unknown.
+        except Malformed as error:
+            # The rest of the file is unreadable, so we can't list the subjects of the missing rows.
             yield Problem(f"line {line}: the CSV cannot be read: {error}")
             return
         except csv.Error as error:
@@ -144,13 +145,13 @@ def _are_swallowed_rows(lines: list[str], header: _Header) -> bool:
         continues_cell = quote and before_quote.rpartition(header.separator)[2].strip()
         if continues_cell or len(_split_line(line, header)) != len(header.names):
             return False
-    # Only the last line may open another cell, so that no line is read more than twice.
+    # Only allow quotes on the last line, so that no line has to be parsed more than twice.
     return not any('"' in line.replace('""', "") for line in lines[:-1])
 
 
 def _split_line(line: str, header: _Header) -> list[str]:
     """Split one line into values, tolerating unbalanced quotes."""
-    with suppress(csv.Error):  # A cell is too long.
+    with suppress(csv.Error):  # raised if a cell exceeds the size limit
         return next(csv.reader([line], delimiter=header.separator, skipinitialspace=True))
     return []
 

@@ -68,7 +68,7 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"(19|20)\d\d(\d{4}(\d{6})?)?", text):
         return _parse_number(float(text.replace(",", ".")))
     if not text.isdigit():
-        if explain_mistake(text):  # dateutil would misread these, too.
+        if explain_mistake(text):  # Reject known mistakes here, because dateutil would misread them.
             raise ValueError(text)
         with suppress(ValueError):
             return datetime.fromisoformat(check_time(text))
@@ -76,7 +76,7 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 
     text, day_first = _settle_order(_OFFSET.sub("", text), day_first=day_first)
     moment: datetime = parse(text, default=datetime(1, 1, 1, tzinfo=UTC), dayfirst=day_first, tzinfos=_find_offset)
-    if moment.year == 1:  # the text names no year
+    if moment.year == 1:  # The default year was used, so the text has no year.
         raise ValueError(text)
     return moment
 
@@ -84,7 +84,8 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
     leading, trailing = _YEAR_FIRST.search(text), _DAY_AND_MONTH.search(text)
     if leading and not (trailing and trailing.start() < leading.start()):
-        day = date(*map(int, leading.group("year", "month", "day")))  # dateutil would swap a month above 12.
+        # Parse this ourselves, because dateutil would swap the month and day if the month were above 12.
+        day = date(*map(int, leading.group("year", "month", "day")))
         return f"{text[: leading.start()]}{day} {text[leading.end() :]}", False
     return text, trailing is not None and _is_day_first(trailing, given=day_first)
 

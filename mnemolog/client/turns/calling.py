@@ -111,7 +111,7 @@ async def _call_in_thread(tool: Callable[[], Any]) -> Any:
     def call() -> Any:
         try:
             result = tool()
-        except StopIteration as error:  # Futures can't hold StopIteration, so this one would hang.
+        except StopIteration as error:  # A future can't hold StopIteration, so awaiting it would hang.
             raise RuntimeError from error
         # Read iterators here, because a database cursor may block or be tied to this thread.
         return _read_ahead(result) if isinstance(result, Iterator) else result
@@ -128,7 +128,7 @@ def _drain(result: Any) -> Any:
 
 
 def _read_ahead(values: Iterator[Any]) -> Iterator[Any]:
-    """Read one value more than is stored, so that `add_result` can detect truncation."""
+    """Consume an iterator up to one item past the storage limit, so that `add_result` can detect truncation."""
     return iter([*islice(values, MOST_ELEMENTS + 1)])
 
 

@@ -16,7 +16,8 @@ Location = tuple[object, ...]
 
 def find_non_finite(arguments: str, converted: Mapping[str, Any]) -> list[Location]:
     """Return the locations where a call's JSON put NaN or infinity in a field without `allow_inf_nan`."""
-    if not _spells_non_finite(json.loads(arguments)):  # Any such value must then come from the program.
+    # If the model's JSON has no NaN or infinity, any such values came from the application, so allow them.
+    if not _spells_non_finite(json.loads(arguments)):
         return []
     return list(_search(converted, (), is_in_model=False))
 

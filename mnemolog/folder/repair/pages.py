@@ -106,7 +106,9 @@ class PageFile:
         for start in starts:
             frame = _read_at(self._log, start, frame_bytes).ljust(frame_bytes, b"\0")
             number, pages_after_commit = struct.unpack_from(">II", frame)
-            if frame[8:16] != salts:  # left over from before the WAL restarted, unless a commit follows
+            # Different salts mean a stale frame from before the WAL restarted. It only counts as damage if a commit
+            # follows.
+            if frame[8:16] != salts:
                 damaged += 1
                 follows_gap = True
                 continue
@@ -168,7 +170,7 @@ class RecordReader:
                 page_stack += reversed(page.list_children())
             except _UNREADABLE:
                 self._file.damage.pages[number] = name
-                # The page may still have readable cells, so the search for stray pages tries it again.
+                # Mark the page as unvisited, so that the scan for orphaned pages can recover any readable cells.
                 self._visited.discard(number)
                 continue
 

@@ -47,7 +47,7 @@ RECORD_READS = "folder.record_reads"
 
 PROGRAM_ACTOR = "anonymous"
 HEARTBEAT_SECONDS = 0.5
-_PROTOCOL = 3  # part of `get_version`, so mismatched processes reject each other
+_PROTOCOL = 3  # included in `get_version`, so that incompatible processes reject each other
 _SIZES = struct.Struct("!IQ")  # frame prefix: header size and body size
 _PROOF_BYTES = 32
 _MAX_PATH_BYTES = 100

@@ -182,7 +182,7 @@ class MnemologMemoryService(BaseMemoryService):
                 if self._retire and (message.user, message.agent) == (user_id, agent):
                     detail = "a message cannot be retired; undo it, or erase it with `delete_message`"
                     raise Invalid(detail)
-                await conversation.delete_message(memory_id)  # Other owners' messages raise NotFound.
+                await conversation.delete_message(memory_id)  # Raises NotFound if the message has a different owner.
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
@@ -239,7 +239,7 @@ def _shared_to_entry(item: ContextItem, timezone: str | None) -> MemoryEntry:
 
 def _to_memory_entry(entry: Entry, timezone: str | None) -> MemoryEntry:
     """Convert a memory for ADK, preserving any id that the caller chose."""
-    # May be from another writer.
+    # Other writers may have stored any type of metadata, so keep only the strings.
     texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}
     return MemoryEntry(
         id=entry.key if entry.key and texts.get("memory_id") == entry.key else entry.id,

@@ -56,7 +56,8 @@ class SessionWriter:
         for refs in split_batches(rewound_refs, turns.MAX_SYNC_MESSAGES):
             await self._memory.send(turns.sync([], discarded=refs, **self._address))
 
-        # `is_whole` is only needed to cancel a rewind. Otherwise it would make an outdated session look like a fork.
+        # Only pass `is_whole` if the session has rewinds, since it is needed to cancel one. Otherwise an outdated copy
+        # of the session would be mistaken for a fork.
         states = await self._sync(messages, store=True, is_whole=bool(rewound))
         return sum(synced.state == "gone" for synced in states)
 
@@ -65,7 +66,7 @@ class SessionWriter:
         earlier, new = await self._split_unknown(events)
         for event in new:
             await self._add_memory(event, metadata)
-        # With `was_stored`, this stores only the sync markers.
+        # Record the events as synced. `was_stored` prevents the stubs from being stored as messages.
         await self._sync([_make_stub(event) | {"was_stored": True} for event in (*earlier, *new)], store=True)
 
     def make_key(self, event: Event) -> str:
@@ -99,11 +100,14 @@ class SessionWriter:
         return states
 
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
-        """Store an event as a memory. For a day, the idempotency key also keeps it from returning after an erasure."""
+        """Store an event as a memory.
+
+        If the memory is erased, the idempotency key prevents it from being stored again for 24 hours.
+        """
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
         fields = {"author": event.author, "role": event.content.role if event.content else None}
-        with suppress(Conflict, NotFound), suppress_spent_key():  # It exists already, or has been deleted.
+        with suppress(Conflict, NotFound), suppress_spent_key():  # The memory may already exist, or have been deleted.
             await self._memory.add(
                 extract_text(event.content),
                 user=self._user,
@@ -117,8 +121,8 @@ class SessionWriter:
 
 
 def _make_stub(event: Event) -> dict[str, Any]:
-    """Build a stub that is matched by ref alone.
+    """Build a placeholder message that `sync` matches only by its ref.
 
-    We use the `user` role so that other messages don't affect its state.
+    It has the `user` role, so that its sync state doesn't depend on other messages.
     """
     return {"role": "user", "text": "[message]", "ref": make_ref(event.id), "is_new": True}

@@ -96,7 +96,7 @@ def _find_rebuilt_copies(messages: Sequence[AnyMessage], chat: Sequence[BaseMess
     matches = match_texts([message.text for message in chat], [message.text for message in messages])
     matched = {matches[place] for place in originals if place in matches}
 
-    # The last message may be a new question with the same words.
+    # Also match by exact text. Skip the last message, which may be a new question with the same wording.
     texts = {chat[place].text for place in originals} - {""}
     equal = {place for place, message in enumerate(messages[:-1]) if message.text in texts}
     return rebuilt & (matched | equal)

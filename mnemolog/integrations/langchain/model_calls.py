@@ -27,7 +27,10 @@ _HANDLER_NAME = "_execute_model"
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
 _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
-"""Needed for models with fallbacks, which run in separate tasks without the agent's stack or chain id."""
+"""The id of the chain that the agent started.
+
+Models with fallbacks run in separate tasks, where neither the call stack nor the parent run id identifies the agent.
+"""
 
 
 class _AnsweredCall(NamedTuple):
@@ -64,9 +67,9 @@ class ModelCalls(BaseCallbackHandler):
             _observer.reset(token)
 
     def on_chain_start(self, *_arguments: Any, **details: Any) -> None:
-        """Record whether the agent started a chain.
+        """Record whether a chain was started by the agent or by middleware.
 
-        It may be a model with fallbacks, or an agent that a guard calls.
+        For example, the agent may call a model with fallbacks, and a guard may call another agent.
         """
         if self._record_caller(details) and _agent_chain.get() not in self._is_agents:
             _agent_chain.set(details["run_id"])
@@ -101,7 +104,8 @@ class ModelCalls(BaseCallbackHandler):
         for call in reversed(self._answered):
             if call.reply.id not in reply_ids:
                 continue
-            # Middleware may call a model itself. If it changed the instructions, the reply may be a refusal.
+            # Only accept a call made by middleware if it sent our request unchanged. Otherwise the reply may be a
+            # guard's refusal.
             if call.is_agents or not can_see_caller() or self._prompt.is_unchanged_in(call.request):
                 return call.request
         return next((call.request for call in reversed(self._answered) if call.is_agents), None)
@@ -132,7 +136,8 @@ class ModelCalls(BaseCallbackHandler):
         return self._is_agents[details["run_id"]]
 
     async def _try_storing(self, messages: list[BaseMessage]) -> None:
-        with suppress(MnemologError):  # This is retried after the call, where it won't look like a model error.
+        # Ignore errors here, where they would look like model errors. We retry after the call.
+        with suppress(MnemologError):
             await self._store(messages)
 
 

@@ -50,7 +50,7 @@ class OpenTurn(TypedDict):
     digest: NotRequired[str | None]
     stale_steps: NotRequired[int]
     found_digests: NotRequired[list[str]]
-    """This field, `digest` and `stale_steps` are saved from the turn's `SteadyContext`."""
+    """Saved from the turn's `SteadyContext`, along with `digest` and `stale_steps`."""
 
 
 class TurnWriter:
@@ -109,7 +109,7 @@ class TurnWriter:
         unstored_count = len(question_ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
         skip_count = sum(is_spoken(message) or message.id in self._stored_ids for message in messages) - unstored_count
 
-        # Also exclude by id, because the count is too low if an abandoned branch lies between the messages.
+        # Also exclude messages by id, because `skip_count` is too low if the conversation contains an abandoned branch.
         exclude = [{"id": self._stored_ids[message.id], "version": 1} for message in stored if is_spoken(message)]
         request = recall.get_context(
             query,
@@ -129,7 +129,7 @@ class TurnWriter:
         """Run the search tool calls in `steps`, and return their results by call id."""
         calls = list_look_ups(steps)
         question_id = self.turn["question"]
-        if calls and question_id is None:  # A sub-agent searches within its caller's turn.
+        if calls and question_id is None:  # Sub-agents have no question of their own, so use the caller's turn.
             last = await self.conversation.messages(last=1, withdrawn=False)
             question_id = last[0].id if last else None
 
@@ -144,7 +144,7 @@ class TurnWriter:
                     await self._store_question(message_id, content)
             self.turn["must_store_question"] = False
 
-        # After an interrupt, the texts used for the first step are no longer available.
+        # After an interrupt, `run.texts` is empty, so fall back to the source ids in the graph state.
         texts = self.run.texts or self._list_given_texts()
         await self._store_replies(history.describe_steps(self._unstored_steps, messages), texts)
         self._unstored_steps = []
@@ -190,7 +190,7 @@ class TurnWriter:
                 self.run.followed_threads.add(name)
             batch_states = await self.conversation.sync(batch, is_whole=detects_fork)
             states = [*batch_states, *states]
-            detects_fork = False  # Only the newest batch shows where the thread ends.
+            detects_fork = False  # Only the newest batch contains the end of the thread.
         return states
 
     def _record_states(self, messages: Sequence[BaseMessage], states: Sequence[turns.HeldState]) -> None:
@@ -230,11 +230,12 @@ class TurnWriter:
         stored_id = self._stored_ids.get(message_id)
 
         added: Sequence[Message] = ()
-        with suppress(NotFound), suppress_spent_key():  # The run is a retry, and its question has been erased.
+        with suppress(NotFound), suppress_spent_key():  # On a retry, the question may have been erased.
             stored = await self._memory.get_message(stored_id) if stored_id else None
             if stored and stored.text.split() == question["text"].split():
                 added = [stored]
-            elif stored and self.conversation.name in self.run.followed_threads:  # An edit keeps the message's id.
+            elif stored and self.conversation.name in self.run.followed_threads:
+                # The same id with different text means that the question was edited.
                 options: dict[str, Any] = {"edits": stored.id, "metadata": metadata, "recent": 0, "budget": 0}
                 turn = await self.conversation.begin_turn(
                     content, idempotency_key=self._make_key(stored.id, question), **options
@@ -252,7 +253,7 @@ class TurnWriter:
         given = {"given": self.turn["given"]}
         replies = [reply | given if reply["role"] == "assistant" else reply for reply in replies]
         all_texts = {**texts, **self.run.history_texts}
-        # If the question was erased meanwhile, its replies must not bring it back.
+        # If the question has been erased, drop the replies, because they may repeat it.
         with suppress(NotFound), suppress_spent_key():
             for batch in split_batches(replies, MOST_AT_ONCE):
                 key = self._make_key(batch)

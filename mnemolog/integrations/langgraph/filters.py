@@ -75,7 +75,7 @@ def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[s
 def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
     """Yield necessary conditions for one field's filter, skipping operators that cannot be translated."""
     if isinstance(field_filter, list):
-        field_filter = {"$in": field_filter}  # an equal list must contain one of these items
+        field_filter = {"$in": field_filter}  # To be equal, the stored list must contain one of these items.
     elif not isinstance(field_filter, dict):
         field_filter = {"$eq": field_filter}
 
@@ -99,14 +99,14 @@ def _narrow_operator(name: str, operator_name: str, operand: Any) -> Iterator[di
     if operator_name in {"$eq", "$in"}:
         equal_values = list(options)
         for option in options:
-            if option in {0, 1}:  # In Python, True equals 1.
+            if option in {0, 1}:  # Python treats True as equal to 1 and False as equal to 0, so match both forms.
                 equal_values += [int(option), bool(option)]
         yield {path: {"$in": equal_values}}
     elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
         # In LangGraph, a list never equals a scalar. The `lists` metadata records which fields are lists.
         yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
     elif operator_name in _ORDERS and type(operand) in {int, float}:
-        # LangGraph may convert any string or boolean to a number.
+        # Also accept all strings and booleans, because LangGraph may convert them to numbers.
         any_text = {path: {"$gte": ""}}
         any_flag = {path: {"$in": [True, False]}}
         yield {"$or": [{path: {operator_name: operand}}, any_text, any_flag]}

@@ -38,7 +38,8 @@ class Layout:
         for pattern in self._match_patterns(namespace):
             if len(namespace) >= len(pattern):
                 person = _read_person(pattern, namespace)
-                return None if namespace == (person,) else person  # the plain layout already uses this name
+                # If the namespace is just the user's name, the plain layout already stores it under that user.
+                return None if namespace == (person,) else person
         return None
 
     def find_people(self, prefix: Namespace) -> list[str] | None:
@@ -57,7 +58,8 @@ class Layout:
 
 
 def _read_person(pattern: Namespace, namespace: Namespace) -> str:
-    return namespace[pattern.index(_USER)].replace("%2E", ".")  # LangGraph forbids dots, but emails need them
+    # LangGraph forbids dots in labels, so they are percent-encoded.
+    return namespace[pattern.index(_USER)].replace("%2E", ".")
 
 
 def make_personal_key(namespace: Namespace, key: str) -> str:

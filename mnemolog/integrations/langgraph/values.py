@@ -56,7 +56,8 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
 
 async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
     """Return whether the last write changed only the text. Needed for older releases, which stored no digest."""
-    if entry.text != json.dumps(entry.metadata["value"], ensure_ascii=False):  # as stored without an index
+    # Items without indexed fields use their JSON as the text.
+    if entry.text != json.dumps(entry.metadata["value"], ensure_ascii=False):
         with suppress(NotFound):
             return [change["field"] for change in (await memory.history(entry.id))[-1].changes] == ["text"]
     return False
@@ -80,7 +81,7 @@ def _apply_correction(value: Value, texts: list[str], corrected: str) -> Value:
     3. Put the correction in the first of `TEXT_FIELDS` that exists in the value.
     4. Replace the whole value with `{"text": corrected}`.
     """
-    if corrected.endswith(CUT_SUFFIX):  # only the beginning was shown and edited
+    if corrected.endswith(CUT_SUFFIX):  # The edited text was truncated, so restore the rest.
         corrected = corrected.removesuffix(CUT_SUFFIX) + "\n".join(texts)[CUT_LENGTH:]
 
     parts = corrected.split("\n") if len(texts) > 1 else [corrected]

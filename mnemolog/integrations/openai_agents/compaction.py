@@ -35,7 +35,7 @@ class Snapshot(NamedTuple):
     items: list[Item]
     complete: bool
     replace_suffix: Callable[[int, list[Item]], Awaitable[bool]]
-    # These two are only set by the SDK's own branching sessions.
+    # These two fields are only used by the SDK's own branching sessions.
     replacement_tail: None = None
     tail_id: None = None
 
@@ -63,9 +63,9 @@ class CompactedHistory:
 
     async def read(self, last: int, *, for_model: bool = False) -> list[StoredItem]:
         """Return the last items, or all items if the count is 0."""
-        # Reading only the last messages is enough, unless any of them is a summary or is omitted.
+        # Try reading only the last messages. If any is a summary or must be omitted, fall back to reading them all.
         if last:
-            with suppress(Invalid):  # too many or too large for one page
+            with suppress(Invalid):  # The messages may not fit in one page.
                 messages = await self._conversation.messages(last=last)
                 stored = list_items(drop_summaries(messages), for_model=for_model)
                 if len(stored) == len(messages):
@@ -102,7 +102,8 @@ class CompactedHistory:
             _log.warning("the session is not compacted until its next run, because messages were undone or erased")
             return
 
-        # OpenAI's copy of the last request includes recalled context. The last reply lists its sources.
+        # OpenAI may summarise its copy of the last request, including the recalled context, so record the last reply's
+        # sources.
         replies = [message for message in drop_summaries(reading.messages) if message.role == "assistant"]
         await self._store(items, reading, replies[-1:])
 

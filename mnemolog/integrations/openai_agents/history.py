@@ -57,7 +57,7 @@ class _History:
     def __init__(self, messages: Sequence[Message], *, for_model: bool) -> None:
         self._for_model = for_model
         self._last_number = max((message.number for message in messages), default=0)
-        # Under a legal hold, 0.3.0 kept both a question and its replacement.
+        # Skip replaced questions, which release 0.3.0 kept alongside their replacements under a legal hold.
         replaced_ids = {str(message.metadata.get("replaces")) for message in messages}
 
         self.live: list[StoredItem] = []
@@ -79,7 +79,7 @@ class _History:
         if "call_id" in entry.item:
             return not (self._has_lost_call(entry) if is_output(entry.item) else self._has_lost_result(entry))
 
-        # Another writer's tool call has no text, and several APIs reject an empty message.
+        # Tool calls stored by other writers become empty messages, which several APIs reject.
         is_empty = entry.item == {"role": "assistant", "content": ""}
         return not (is_empty and self._for_model)
 
@@ -99,17 +99,20 @@ class _History:
     def _has_lost_result(self, call: StoredItem) -> bool:
         if str(call.item["call_id"]) in self._answered_ids:
             return False
-        # Without a later gap, the call may be waiting for its result.
+        # Only treat the result as lost if a later message is missing. Otherwise the tool may still be running.
         return self._has_gap_after(call.message.number) and self._must_be_paired(call)
 
     def _must_be_paired(self, entry: StoredItem) -> bool:
-        """Return whether an item requires its partner. Programs may add such items themselves and pop the partner."""
+        """Return whether to drop a tool call or result if its counterpart is missing.
+
+        Unpaired items that the program added itself can be kept, since it may have popped the counterpart deliberately.
+        """
         is_from_run = entry.message.question is not None
         return self._for_model or is_from_run or str(entry.item["call_id"]) in self._withdrawn_ids
 
     def _has_gap_before(self, number: int) -> bool:
         live_before = self._index_by_number[number]
-        return live_before < number  # Messages are numbered from 0.
+        return live_before < number  # Without gaps, a message's index equals its number.
 
     def _has_gap_after(self, number: int) -> bool:
         live_after = len(self.live) - self._index_by_number[number] - 1
@@ -130,7 +133,7 @@ def add_lost_calls(kept: Sequence[StoredItem], messages: Sequence[Message]) -> l
             key = message.question, str(item.get("call_id", message.id))
             lost_by_call.setdefault(key, []).append(StoredItem(message, item))
 
-    # Newest first, so that `pop` returns the oldest.
+    # Sort the notes newest first, so that `pop` returns the oldest.
     lines = sorted(map(_describe_lost_call, lost_by_call.values()), key=lambda line: -line.message.number)
 
     merged = []

@@ -68,7 +68,7 @@ def fit_calibration(embedder: Embedder, on_progress: Callable[[int], None] = lam
     message_vectors = np.array([message.vector for message in messages], np.float32)
     turn_vectors = np.array([turn.vector for turn in turns], np.float32)
 
-    # Pair one-off requests with facts about the user to get unrelated texts.
+    # Measure the cosine between unrelated texts by comparing one-off requests with facts about the user.
     cosines = turn_vectors[examples.flag("passing")] @ message_vectors[examples.flag("facts", "events")].T
 
     # The rows are stacked in the order of `TOLD_KINDS`, `LASTING`, `CHANGE` and `SECRET`.
@@ -159,7 +159,7 @@ def _fit_ridge(texts: Sequence[Matrix], labels: NDArray[np.bool_], penalty: floa
     # Weighted least squares on centred data, so that the intercept is not penalised.
     inputs = (vectors - centre) * np.sqrt(weights)[:, None]
     targets = np.repeat(labels - labels.mean(axis=0), counts, axis=0) * np.sqrt(weights)[:, None]
-    is_dual = len(inputs) < len(centre)  # Both forms give the same result, so solve the smaller one.
+    is_dual = len(inputs) < len(centre)  # Solve whichever is smaller, the primal or the dual problem.
     gram = inputs @ inputs.T if is_dual else inputs.T @ inputs
     gram[np.diag_indices_from(gram)] += max(penalty * gram.trace() / len(texts), 1e-6)
     slopes = np.linalg.solve(gram, targets).T @ inputs if is_dual else np.linalg.solve(gram, inputs.T @ targets).T

@@ -36,7 +36,7 @@ class Exchanges(NamedTuple):
         return self.places[self.starts]
 
     def keep(self, allowed: Mask) -> Exchanges:
-        """Return the exchanges that have an allowed message."""
+        """Return the exchanges that contain at least one message in `allowed`."""
         is_kept = np.logical_or.reduceat(allowed[self.places], self.starts)
         return Exchanges(self.places, self.starts[is_kept], self.ends[is_kept])
 
@@ -59,7 +59,7 @@ def flag_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDA
     depths = positions - np.maximum.accumulate(np.where(is_reply, 0, positions))
     is_reply &= ~asks | (depths % _MOST_QUESTIONS != 0)
 
-    # The answer may follow a filler such as "Hmm" or "Take your time", or be corrected immediately.
+    # Include up to two more short messages, because an answer may follow a filler such as "Hmm", or be corrected.
     may_add = may_reply & ~asks
     is_second = may_add & _shift(is_reply & ~asks) & (same_speaker | _shift(same_speaker))
     is_third = may_add & _shift(is_second) & same_speaker
@@ -67,7 +67,10 @@ def flag_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDA
 
 
 def is_continued(table: MessageTable, place: int) -> bool:
-    """Return whether a message's conversation has a later message. Imports can append earlier ones."""
+    """Return whether a message is followed by another in its conversation.
+
+    Timestamps are compared, because an import can append older messages.
+    """
     later = slice(place + 1, None)
     return bool(
         ((table.conversation[later] == table.conversation[place]) & (table.time[later] >= table.time[place])).any()
@@ -81,7 +84,7 @@ def share_exchanges(table: MessageTable, among: Mask) -> tuple[Exchanges, NDArra
         exchanges = find_exchanges(table, among)
         return exchanges, number_exchanges(table, exchanges)
 
-    # Snapshots of a table share its term index, so they are distinguished by the mask's length.
+    # Snapshots of a table share one term index, so the cache key also includes the mask, whose length tells them apart.
     return compute_once((table.texts, among.tobytes()), find_and_number)
 
 

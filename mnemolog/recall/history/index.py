@@ -91,7 +91,7 @@ class MessageIndex:
         """Refresh the table and prefetch vectors for new messages. Return False if the table had to be cleared."""
         async with self._lock:
             if not self._count and 0 < await self._store.count(self._partition, self._index) <= AWAITED_MESSAGES:
-                await self._load()  # The owner's first turn found no messages.
+                await self._load()  # The owner had no messages yet when the table was first loaded.
             elif not await self._read_new():
                 return False
             if request := self._make_request(self._prefetch_start):
@@ -106,7 +106,7 @@ class MessageIndex:
         request = 0
         if refresh:
             request = self._requests = self._requests + 1
-            await asyncio.sleep(0)  # Let the context's other searches join this refresh.
+            await asyncio.sleep(0)  # Yield to the event loop, so that concurrent searches can share one refresh.
         async with self._lock:
             if request > self._served_requests or not self._is_loaded:
                 requests = self._requests
@@ -203,7 +203,7 @@ class MessageIndex:
             else:
                 await asyncio.to_thread(self._table.extend, visible)
         except BaseException:
-            self._clear()  # after a cancellation, the thread keeps modifying the old table
+            self._clear()  # If cancelled, the thread may still be modifying the table, so replace it.
             raise
 
         self._last_time = entries[-1][0]

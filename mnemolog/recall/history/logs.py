@@ -37,7 +37,7 @@ class LogFinder:
 
     def find_entries(self, table: MessageTable, place: int, text: str) -> Mask | None:
         """Return the entries of the log that a message belongs to, or None if there is no such log."""
-        # Skip the check if too few messages of similar length have arrived since the last one.
+        # Skip the check if too few messages of similar length have been added since the previous check.
         shortfall = self._shortfalls.get(place)
         if shortfall and np.count_nonzero(_match_length(table, place, shortfall.table_length)) < shortfall.entries:
             return None

@@ -51,7 +51,7 @@ class Probes:
         if not len(places):
             return
 
-        # A bare name may be a secret because of the question it answers, so probe the question too.
+        # A short reply may be a secret if the question asked for one, so probe the question as well.
         in_first_person = flag_first_person(table, places)
         previous = table.neighbours[PREVIOUS, places]
         is_reply = (previous != NONE) & (table.by_assistant & table.asks & table.embedded)[previous]
@@ -82,7 +82,7 @@ class Probes:
 
         values = _discount_secrecy(await self._probe_whole(places, calibration.message_probes))
         values[:, SECRET] *= WEIGHTS.whole_secret
-        # A fact mentioned in passing barely affects the LASTING score, so add the score for its kind.
+        # A fact mentioned in passing barely affects the `LASTING` score, so add the highest score for any kind of fact.
         values[:, LASTING] += WEIGHTS.aside * values[:, TOLD_KINDS].max(axis=1)
         return values
 

@@ -28,7 +28,7 @@ class History:
     def __init__(
         self, index: MessageIndex, table: MessageTable, reader: HitReader, calibration: Calibration | None
     ) -> None:
-        self.table = copy(table)  # Extending the table replaces its arrays.
+        self.table = copy(table)  # A shallow copy is enough, because extending a table replaces its arrays.
         self.table.texts = copy(table.texts)
         self.reader = reader
         self.calibration = calibration

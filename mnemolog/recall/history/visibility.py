@@ -14,7 +14,10 @@ class Visibility(NamedTuple):
     showable: Mask
     """Messages that are in scope, pass the filter, and aren't known to be withdrawn."""
     new: Mask
-    """Messages that the caller doesn't have yet. The others still count as repeats, to keep the counts stable."""
+    """Showable messages that the caller doesn't have yet.
+
+    Messages that it already has are still counted as repeats, to keep the counts stable.
+    """
     offerable: Mask
     """Messages that may be included even if they don't match. Copies of the query are excluded."""
 

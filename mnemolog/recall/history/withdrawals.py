@@ -35,7 +35,7 @@ class _LargeUndo(NamedTuple):
     places: list[int]
     reversed_until: Place | None
     unprobed: deque[int]
-    """The positions again, ordered so that the least recently checked comes first."""
+    """The same positions as `places`, with the least recently checked first."""
 
 
 class Withdrawals:

@@ -11,7 +11,7 @@ from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
 """Matches the position after ". ", "! ", "? ", a line break or Chinese punctuation, without consuming text."""
 _SENTENCE_END_AFTER_WORD = re.compile(rf"(?<!\d\. )(?:{_SENTENCE_END.pattern})")
-"""The same, but not after a digit and a dot, as in "12. "."""
+"""Like `_SENTENCE_END`, but does not match after a digit and a dot, as in "12. "."""
 _CUT = "…"
 _MAX_QUERY_CHARACTERS = 2_000
 _QUESTION_BYTES = 150
@@ -43,7 +43,7 @@ def find_passage(text: str, query: str, most_bytes: int, *, prefers_beginning: b
         start = 0
     room -= sum(sizes[start:end])
 
-    # Grow by a piece on each side in turn, until neither fits.
+    # Extend the passage by one piece on alternating sides, until nothing more fits.
     while True:
         previous_room = room
         if end < len(pieces) and sizes[end] <= room:
@@ -73,7 +73,7 @@ def add_last_question(passage: str, text: str) -> str:
     sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip("?\uff1f! \n"))]
     question_start = question_end - len(ending) + max(sentence_starts, default=0)
 
-    # Both parts become (start, end) offsets in the text. Either may come first, and they may overlap.
+    # Convert the passage and the question to (start, end) offsets. They may be in either order, and may overlap.
     bare_passage = passage.strip(_CUT)
     passage_start = text.find(bare_passage)
     earlier, later = sorted([(passage_start, passage_start + len(bare_passage)), (question_start, question_end)])

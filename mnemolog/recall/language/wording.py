@@ -214,7 +214,7 @@ def _collect_chatter_words() -> frozenset[str]:
 
 def is_pleasantry(text: str) -> bool:
     """Return whether a text is a greeting or thanks that does not include a name."""
-    if not is_small_talk(text.lower()):  # Lowercasing stops names from being accepted.
+    if not is_small_talk(text.lower()):  # Names are recognised by their capital letter, so this rejects them.
         return False
     words = split_words(text)
     return any(load_vocabulary(language).addresses.occur_in(words) for language in LANGUAGES)

@@ -43,7 +43,7 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
     on_topic = None
     if question.named_periods is not None:
-        # The term index may have grown since the match.
+        # The term index may have grown since `words` was computed, so ignore positions that are out of range.
         naming = find_day_words(words.texts, question.named_days)
         on_topic = flag_periods(words.dates, question.named_periods)
         on_topic[naming[naming < len(on_topic)]] = True
@@ -68,7 +68,7 @@ def _flag_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> t
     """
     is_older, has_copies = np.zeros((2, len(eligible)), bool)
     places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # On a tie, keep the first.
-    # With a named period, the lowest bit separates the copies inside it from those outside.
+    # If the query names a period, use the lowest bit to keep duplicates inside the period separate from those outside.
     texts = words.text_numbers[places] if on_topic is None else 2 * words.text_numbers[places] + on_topic[places]
 
     is_repeated = np.bincount(texts)[texts] > 1

@@ -89,7 +89,7 @@ class MemoryRanking:
     async def prepare(self) -> None:
         """Run the keyword search and metadata filter, which don't need the model."""
         if self._question.mode != "meaning" or self._question.where is not None:
-            await asyncio.sleep(0)  # let the embedding start first
+            await asyncio.sleep(0)  # Yield, so that the query starts being embedded first.
             await self._load_words()
 
     async def _load_words(self) -> None:
@@ -118,7 +118,7 @@ class MemoryRanking:
             elif exhausted or len(hits) >= limit:
                 return hits[:limit]
             else:
-                await self._load_words()  # A semantic search may have returned retired memories.
+                await self._load_words()  # Load the filter, as the vector search may have hit retired memories.
                 count *= 4
 
     async def _read_best(
@@ -148,7 +148,7 @@ class MemoryRanking:
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
         nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
 
-        # A tie or a cosine just below 1 may conceal an exact match, so check the keywords.
+        # Cosines can't identify an exact match if they are tied or just below 1, so check the keyword index as well.
         cosines = list(nearest_cosines.values())
         is_tie = len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]
         if is_tie or any(LEAST_COSINE_ACROSS_PRECISIONS <= cosine < 1 - _ROUNDING for cosine in cosines):
@@ -212,7 +212,7 @@ class MemoryRanking:
         identical = [place for place in self._filter.identical if among is None or among[place]]
         names = self._list_names([*places, *identical[:count]])
 
-        # With a threshold, the search by meaning finds every memory that can pass.
+        # If a threshold is set, the vector search already finds every memory that can reach it.
         if len(places) < _WORD_CANDIDATES * count or self._question.threshold is not None:
             return names, None
         return names, float(scores[places[-1]])
@@ -235,7 +235,7 @@ class MemoryRanking:
 
         # Candidates found only by words are ranked by their plain cosine, which saves a third call to the index.
         farthest = min(nearest.values(), default=1.0)
-        ceiling = 1.0 if is_exhausted else farthest  # A vector that the search missed must have been added since.
+        ceiling = 1.0 if is_exhausted else farthest  # Memories that the vector search missed can't outscore its hits.
         scores = {name: min(similarities[name], ceiling) for name in by_words if name in similarities} | nearest
         return _Meaning(scores, similarities, farthest, is_exhausted)
 
@@ -279,7 +279,7 @@ class MemoryRanking:
             if len(eligible_places) * _COMPARISONS_PER_LOOKUP < len(eligible):
                 candidate_ids = [name.id for name in self._list_names(eligible_places.tolist())]
             else:
-                # The hits are filtered afterwards, so proportionally more are needed.
+                # Request proportionally more hits, because ineligible ones are filtered out afterwards.
                 top = top * len(eligible) // len(eligible_places)
 
         hits = await self._nearest(vector, top, candidate_ids)

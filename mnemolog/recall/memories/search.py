@@ -73,7 +73,7 @@ class HybridSearch:
             read_hits=partial(self._read_hits, partition, scope, question),
         )
 
-        # Run both concurrently, since the model has its own threads.
+        # Embed the query while the keyword search runs, since the model uses its own threads.
         (encoding, unindexed_count), _ = await asyncio.gather(
             self._wait_for_index(partition, scope, offset, question, query), ranking.prepare()
         )
@@ -135,7 +135,7 @@ class HybridSearch:
     async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
         """Wait briefly for an owner's memories to be indexed, and return the progress.
 
-        Any query will do.
+        The query's text is irrelevant.
         """
         index = keys.index("changed", *scope)
         last_page = await self._store.page(partition, index, limit=1, newest_first=True)

@@ -69,12 +69,12 @@ class ContextLine(NamedTuple):
     # How a message is shown
     outdated: bool = False
     corrections: Sequence[tuple[str, str]] = ()
-    """The ids and texts of the memories that say what has changed since."""
+    """The ids and texts of later memories that correct this line."""
     whole: bool = False
     repeats: Repeats | None = None
     """Other times when the same text was said."""
     only_with: Sequence[str] = ()
-    """The ids of the later statements that may change this one."""
+    """The ids of later statements that may supersede this one, and must be shown with it."""
 
     def follows(self, other: ContextLine) -> bool:
         """Return whether this message follows `other`, based on its turn if it has one, or else on its number."""
@@ -106,7 +106,7 @@ Unit = tuple[ContextLine, ...]
 
 
 def _flatten(text: str) -> str:
-    if text.isprintable() and "  " not in text:  # The space is the only printable white space.
+    if text.isprintable() and "  " not in text:  # Fast path: there is no whitespace to collapse.
         return text.strip()
     return " ".join(_CONTROL.sub(" ", text).split())
 
@@ -167,5 +167,5 @@ def _format_day(time: int, zone: tzinfo | None) -> str:
     moment = _EPOCH + timedelta(microseconds=time)
     try:
         return str(moment.astimezone(zone).date())
-    except OverflowError:  # the first and the last day of the calendar
+    except OverflowError:  # The conversion can overflow near `datetime.min` or `datetime.max`.
         return str(moment.date())

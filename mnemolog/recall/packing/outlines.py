@@ -51,7 +51,7 @@ def make_outline(text: str, query: str, most_bytes: int) -> str:
         room -= _measure(shown[place])
 
     if len(text) > _READ_CHARACTERS:
-        shown.append("")  # The unread rest becomes an ellipsis.
+        shown.append("")  # Add an ellipsis for the text beyond the read limit.
     return _join_parts(shown)
 
 
@@ -126,11 +126,11 @@ def _choose_lines(lines: Sequence[str], query: str, room: int) -> tuple[int, int
     index = TermIndex()
     index.add(lines)
     scores = index.scores(query)
-    # Running totals: `lines[start:end]` has the score `gains[end] - gains[start]`, and its size likewise.
+    # Use cumulative sums, so that the score or size of any range of lines is a single subtraction.
     gains = np.cumsum([0, *scores])
     sizes = np.cumsum([0, *(_measure(line + "\n") for line in lines)])
 
-    # A run may start at the first line or at any match, and extends as far as the room allows.
+    # Try ranges that start at the first line or at a matching line, and make each as long as will fit.
     starts = np.union1d([0], np.flatnonzero(scores))
     ends = np.searchsorted(sizes, sizes[starts] + room, side="right") - 1
     best = int(np.argmax(gains[ends] - gains[starts]))

@@ -20,7 +20,7 @@ from mnemolog.recall.packing.token_count import estimate_recurring, estimate_tok
 
 _INCOMPLETE = " (incomplete: the rest did not fit)"
 _UNCUT_BYTES, LEAST_PASSAGE_BYTES = 200, 60
-"""Texts up to the first size are never cut. Passages below the second aren't worth including."""
+"""The size up to which a text is never cut, and the smallest passage that is worth including."""
 DATE_TOKENS = 11
 """The minimum token overhead of a line."""
 TOKEN_BYTES = 4

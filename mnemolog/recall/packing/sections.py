@@ -35,7 +35,7 @@ class Offer(NamedTuple):
     """The memories that all users share, such as a handbook."""
     memories: Sequence[Unit]
     matches: Sequence[Unit]
-    """The messages that match the query. The next three kinds need not match."""
+    """The messages that match the query."""
     statements: Sequence[Unit]
     """The user's statements about themselves."""
     ending: Sequence[Unit]
@@ -48,7 +48,10 @@ class Offer(NamedTuple):
 
 
 def _pack_shared(packer: Packer, offer: Offer) -> None:
-    """Add shared memories, cutting them if needed. They only get over half the budget if the matches still fit."""
+    """Add shared memories, cutting them if needed.
+
+    They may use more than half of the budget only if the user's own matches still fit.
+    """
     if not offer.shared:
         return
     budget, room = offer.budget, offer.room
@@ -63,7 +66,7 @@ def _pack_shared(packer: Packer, offer: Offer) -> None:
         packer.fill([unit], whole_end, uncut=True)
         packer.fill([unit], cut_end)
         if unit[0].id not in packer.taken and packer.has_room(unit, leftover_end):
-            return  # Add it with the leftovers, and keep weaker memories from taking its space.
+            return  # Leave it for `_pack_leftovers`, and don't let weaker memories use its space.
 
 
 def _pack_whole_answers(packer: Packer, offer: Offer) -> None:
@@ -114,7 +117,7 @@ def _pack_statements(packer: Packer, offer: Offer) -> None:
 
 def _pack_leftovers(packer: Packer, offer: Offer) -> None:
     """Fill the remaining room with units that did not fit their section's share."""
-    if offer.statements:  # Without statements, the matches already had all of the room.
+    if offer.statements:  # Retry the matches only if space was held back for statements.
         packer.fill(offer.matches, offer.room)
     packer.fill(offer.memories, offer.room)
     packer.fill(offer.shared, offer.room, uncut=True)
@@ -126,9 +129,9 @@ def _pack_recent(packer: Packer, offer: Offer) -> None:
 
 
 def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches: Mapping[str, Unit]) -> None:
-    """Add recent messages, newest first. Half of the `given` limit is left for the model's own searches.
+    """Add recent messages, newest first, using the matching passage for any that also match the query.
 
-    If a message also matches the query, we use the matching passage.
+    Half of `GIVEN_LIMIT` is reserved for the model's own searches.
     """
     for unit in units:
         packer.fill([matches[line.id] for line in unit if line.id in matches], end)
@@ -138,7 +141,7 @@ def _fill_newest_first(packer: Packer, units: Sequence[Unit], end: int, matches:
         if packer.has_room(lacking, end):
             packer.fill([lacking], end, GIVEN_LIMIT // 2, uncut=True)
         elif lacking[-1].speaker == "user":
-            return  # Stop, because this message may correct an older one.
+            return  # Don't add older messages, since the one that didn't fit may correct them.
 
 
 def _index_units(units: Sequence[Unit]) -> dict[str, Unit]:
@@ -146,13 +149,13 @@ def _index_units(units: Sequence[Unit]) -> dict[str, Unit]:
 
 
 SECTIONS: Sequence[Callable[[Packer, Offer], None]] = (
-    # These follow pins and wishes. The comments give each section's limit.
+    # These sections are packed after pinned memories and wishes. Each comment gives that section's size limit.
     _pack_shared,  # half of the budget, or three quarters if the user's matches still fit
     _pack_whole_answers,  # nine tenths of what is left
     _pack_memories,  # half of what is left
     _pack_ending,  # a fifth of the budget, after the three best matches
     _pack_matches,  # all but an eighth of the budget
-    _pack_statements,  # the whole budget, from here on
+    _pack_statements,  # this and later sections may use the whole budget
     _pack_leftovers,
     _pack_recent,
 )

@@ -23,7 +23,7 @@ from mnemolog.recall.weights import WEIGHTS
 
 def join_exchanges(messages: Sequence[ContextLine]) -> list[Unit]:
     """Group messages into units. An exchange is ranked by its best message."""
-    # An exchange needs several lines from one chat, including a short one.
+    # Only chats with several lines, at least one of them short, can contain an exchange.
     counts = Counter(line.chat for line in messages)
     chats = {line.chat for line in messages if len(line.text) <= WEIGHTS.short_reply_bytes and counts[line.chat] > 1}
     if not chats:
@@ -63,7 +63,7 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
     Return the reordered units, and a dict that maps each duplicate's id to the id of that unit.
     """
     exchanges = sorted((unit for unit in units if len(unit) > 1), key=order_by_time)
-    # Among identical exchanges, the newest overwrites the others.
+    # The exchanges are sorted oldest first, so the dict keeps the newest of any duplicates.
     newest_ids = {identify_text(unit): unit[0].id for unit in exchanges}.values()
     copies = {unit[0].id: unit for unit in exchanges if unit[0].id not in newest_ids}
     if not copies:
@@ -80,7 +80,7 @@ def place_copies(units: Sequence[Unit]) -> tuple[list[Unit], dict[str, str]]:
 def _find_lead_ins(units: Sequence[Unit], copies: Collection[Unit]) -> dict[str, str]:
     questions = [unit[0] for unit in copies]
     lead_ins = {}
-    for first, *_ in reversed(units):  # Visit the best unit last, so that it wins.
+    for first, *_ in reversed(units):  # Iterate in reverse, so that better units overwrite worse ones.
         for question in questions:
             if question.chat == first.chat and question.number > first.number:
                 lead_ins[question.id] = first.id

@@ -13,7 +13,7 @@ _SENTENCE_END = re.compile(r"(?<=[.!?]) +")
 
 def find_answer_subject(text: str) -> str | None:
     """Return the subject of a request for an earlier answer ("" if unspecified), or None for any other turn."""
-    if len(text) > _QUESTION_CHARACTERS or "\n" in text.strip():  # Such turns include their own text to work on.
+    if len(text) > _QUESTION_CHARACTERS or "\n" in text.strip():  # Probably contains pasted text.
         return None
 
     words = split_words(text)

@@ -110,7 +110,7 @@ def _choose_sources(question: MessageQuestion, topic: Topic) -> list[SourceName]
     sources: list[SourceName] = [] if question.is_greeting else ["matches"]
     if topic.plan_days:
         sources.append("plans")
-    if topic.selects:  # Messages from other times could be mistaken for that period's.
+    if topic.selects:  # Other sources would add messages from outside the requested period.
         return sources
 
     if question.statements and not topic.wants_answer:

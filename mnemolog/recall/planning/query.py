@@ -35,7 +35,7 @@ def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
 
     words = [tokens.words[position] for position in positions]
     vectors = tokens.vectors[positions]
-    pieces = Counter(words)  # otherwise a word that is split into many tokens would count more
+    pieces = Counter(words)  # Count each word's tokens, so that long words are not overweighted.
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
 
     heaviest = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]

@@ -29,7 +29,7 @@ def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
     if scale is None or is_request(text):
         return encoding
     centres = load_centres(shorten_model_name(model))
-    if centres.shape[1] != len(encoding.vector):  # another model under a built-in model's name
+    if centres.shape[1] != len(encoding.vector):  # A different model is using a built-in model's name.
         return encoding
     cosine = float(np.vecdot(centres, np.asarray(encoding.vector)).max())
     return encoding._replace(small_talk_level=float(np.interp(cosine, scale, (0.0, WEIGHTS.small_talk_level))))

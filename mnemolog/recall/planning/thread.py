@@ -37,7 +37,7 @@ def _is_short(text: str) -> bool:
 
 def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
     """Return the user turns that the query may continue, oldest first. Small talk is skipped."""
-    if turns and turns[-1] == Turn(query, by_assistant=False):  # The caller has stored the turn already.
+    if turns and turns[-1] == Turn(query, by_assistant=False):  # Skip the query if it is already stored.
         turns = turns[:-1]
 
     # Walk backwards. `continues` tracks whether the last user turn visited depends on the one before it.

@@ -97,7 +97,7 @@ def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTa
         return topic
 
     if subject:
-        # If the best answer is among the chat's last messages, the model has it already.
+        # Don't recall the best answer if it is among the chat's latest messages, which the model can already see.
         words = table.texts.scores(subject) * table.by_assistant
         is_in_history = words.any() and table.find_recent(question)[words.argmax()]
         return topic if is_in_history else topic._replace(wants_answer=True, subject=subject)
@@ -105,7 +105,7 @@ def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTa
         return topic._replace(wants_answer=True)
 
     in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
-    if (table.by_assistant & in_ongoing).any():  # "What was the third option?" means this chat.
+    if (table.by_assistant & in_ongoing).any():  # Assume that the question refers to the current chat.
         return topic
     periods = _find_last_time(table, question, from_datetime(question.now or _EPOCH))
     return Topic(periods, selects=True, wants_answer=True) if periods else topic
@@ -131,7 +131,7 @@ def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> 
             days = _name_days(periods, languages, now.tzinfo) if mentions.names_days else []
             return Topic(periods, selects=True, days=days)
 
-    # The periods are only a hint, so a date without a year counts in every year.
+    # The periods only boost scores, so a date without a year can match that date in any year.
     periods = [*last_time, *(period for choice in mentions.choices for period in choice)]
     if not mentions.names_days or text != question.text:  # `rest` is unusable if the query was shortened.
         return Topic(periods)
@@ -155,7 +155,7 @@ def _names_subject(wording: _Wording, speakers: Iterable[str]) -> bool:
     subject = {word for run in runs for word in find_subject(run, wording.language)}
     if not wording.is_about_talk:
         return bool(subject)
-    subject -= {word for name in speakers for word in split_words(name)}  # "What did Ann say yesterday?"
+    subject -= {word for name in speakers for word in split_words(name)}  # A speaker's name is not a subject.
     return len(subject) > _SPARE_WORDS
 
 
@@ -199,7 +199,7 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
     """Return the period that "last time" refers to: the sitting before the current one, if any."""
     earlier = table.time <= now
     ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
-    if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
+    if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The query is already stored.
         ongoing = table.conversation[-1]
 
     # Exclude the current sitting. Appending `now` makes it empty if the chat has been idle for a long time.

@@ -22,7 +22,7 @@ def spread_over_sittings(table: MessageTable, scores: Scores, penalty: float) ->
     """Penalise messages from the same sitting. The penalty is applied again each time a message's rank doubles."""
     places = np.flatnonzero(np.isfinite(scores))
     sittings = table.time[places] // DAY * len(table.conversations) + table.conversation[places]
-    # Each message's rank in its sitting, 0 for the best. The double `argsort` turns scores into ordered integers.
+    # Rank the messages within each sitting, starting from 0. The double `argsort` converts scores to ordered integers.
     ranks = number_copies(np.unique(sittings, return_inverse=True)[1], scores[places].argsort().argsort())
 
     spread = scores.copy()

@@ -118,11 +118,11 @@ def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
     # Admit a request and its answer together, except when results are limited to a period.
     if plan.gate is not Gate.PERIOD_ONLY:
         allowed = (allowed | allowed[partners]) & showable
-    if not plan.forces_whole:  # An earlier copy of this question would outrank the exchange it asks for.
+    if not plan.forces_whole:  # Drop earlier copies of the query, which would outrank the real answer.
         repeats_query = table.find_copies(plan.question.text)
         allowed = allowed & ~(repeats_query | repeats_query[partners])
 
-    # Give both messages the higher of their two scores, while preserving their order.
+    # Give a request and its answer the higher of their two scores, while preserving their order.
     own_scores = np.where(showable, ranking.scores, -np.inf)
     pair_scores = np.where(allowed, np.maximum(own_scores, own_scores[partners] - ROUNDING), -np.inf)
     exchanges = _PromptExchanges(ranking, showable)
@@ -132,7 +132,7 @@ def _choose_answers(ranking: Ranking, showable: Mask, count: int) -> Choice:
     if most >= WEIGHTS.whole_places or plan.forces_whole:
         scores, whole = promote_answers(scores, partners, table.by_assistant | plan.forces_whole)
 
-    # The limit counts messages, and each answer comes with its request.
+    # Double the limit, because each answer is returned together with its request.
     admission = Admission(np.isfinite(pair_scores), 2 * min(most, WEIGHTS.answer_places), strength)
     return exchanges.choose(scores, admission, count)._replace(whole=whole)
 

@@ -40,7 +40,7 @@ class RepeatFinder:
         places: Mapping[str, int],
         read_rows: Callable[[Sequence[int]], Awaitable[Mapping[int, MessageRow | None]]],
     ) -> list[RankedMessage]:
-        """Add the timestamps of its copies to each hit. `places` maps hit ids to positions."""
+        """Annotate each hit with the timestamps of its duplicates. `places` maps hit ids to positions."""
         hit_places = [places[hit.message["id"]] for hit in hits]
         copies, replies = self._find_copies(hit_places)
         if not copies:
@@ -77,7 +77,7 @@ class RepeatFinder:
         is_reply[exchanges.questions] = False
         candidates = candidates[~is_reply[candidates]]
 
-        # The role goes into the lowest bit, so that equal numbers mean the same text, replies and role.
+        # Encode the role in the lowest bit, so that messages are only duplicates if their roles match too.
         numbers = 2 * numbers + table.by_assistant
         in_period = flag_periods(table.time, self._periods)
 

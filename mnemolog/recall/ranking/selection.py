@@ -25,7 +25,7 @@ class Reasons(NamedTuple):
     """The relevance signals of each candidate."""
 
     cosine: Scores
-    """The plain cosine with the query, or NaN if there is no vector or the model cannot read the query."""
+    """The unweighted cosine similarity to the query. NaN if there is no vector or the model cannot read the query."""
     reason: Scores
     """The cosine plus a bonus for the fraction of query words that match."""
     strength: Scores
@@ -72,7 +72,8 @@ def weigh_reasons(
     by_words = WEIGHTS.coverage * coverage
     strength = (cosines.plain - mean) / (1 - mean) + by_words
     if small_talk_level > max(mean, 0):
-        # "how is my mother doing" also resembles a greeting, so a clear match still admits one message.
+        # Let a clear match admit one message anyway, because real questions such as "how is my mother doing" can
+        # resemble greetings.
         least = np.where(strength >= WEIGHTS.clear_match, WEIGHTS.least_reason, -np.inf)
         strength = np.maximum((cosines.plain - small_talk_level) / (1 - small_talk_level) + by_words, least)
 

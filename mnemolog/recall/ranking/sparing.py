@@ -41,7 +41,7 @@ def set_standard(table: MessageTable, plan: Plan, strength: Scores, allowed: Mas
 
 
 def _measure_routine(table: MessageTable, strength: Scores, counted: Mask) -> float:
-    """Return the match strength that is routine for this query."""
+    """Return the highest match strength that is reached in at least `_ROUTINE_CONVERSATIONS` conversations."""
     best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
     np.maximum.at(best, table.conversation[counted], strength[counted])
     return float(np.sort(best)[-_ROUTINE_CONVERSATIONS])

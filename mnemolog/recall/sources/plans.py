@@ -111,7 +111,7 @@ def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow],
     for row in candidates:
         said = (_EPOCH + timedelta(microseconds=row.get("said", row["created"]))).astimezone(zone).date()
         if sentence := find_plan(row["content"], said, days, by_assistant=row["role"] == "ASSISTANT"):
-            # Cut long texts here, because packing would look for the query's words, which the plan lacks.
+            # Cut long texts here. The packer would choose a passage by the query's words, and could miss the plan.
             is_long = plan.kind is not Kind.SEARCH and len(row["content"].encode()) > _PASSAGE_BYTES
             text = find_passage(row["content"], sentence, _PASSAGE_BYTES) if is_long else row["content"]
             plans[row["id"]] = RankedMessage({**row, "content": text}, score)
@@ -122,7 +122,7 @@ def _rank_plans(hits: Sequence[RankedMessage], candidates: Sequence[MessageRow],
     if plan.kind is not Kind.SEARCH:
         return [*plans.values(), *others]
 
-    # In a search, a text that equals the query stays first.
+    # In search results, an exact match for the query still ranks above the plans.
     first = [hit._replace(score=score) for hit in others[:1] if hit.message["content"] == question.text]
     return [*first, *plans.values(), *others[len(first) :]][: question.limit]
 

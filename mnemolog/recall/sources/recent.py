@@ -76,7 +76,7 @@ def _list_ending(history: History, newest: Sequence[int], question: MessageQuest
     """Return the final messages of the previous chat, unless the current chat is already under way."""
     table = history.table
     in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
-    # The current turn may be stored already, and does not count.
+    # Don't count the current turn, which may already have been stored.
     earlier_turns = np.count_nonzero(in_ongoing & ~table.by_assistant) - (table.find_open_turn(question) != NONE)
     if earlier_turns >= _OPENING_TURNS:
         return []

@@ -76,7 +76,7 @@ async def _find_statements(history: History, among: Mask, calibration: Calibrati
     if len(places) > _ALL_UP_TO_MESSAGES:
         distinct = places[choose_among_copies(table.text_number[places], places)]
         best = await history.vectors.find_best(distinct, _make_directions(calibration, encoding), _BEST_MESSAGES)
-        first_copies = table.text_number[best]  # The newest copy may turn out to be withdrawn.
+        first_copies = table.text_number[best]  # Add the oldest copies, in case the newest were withdrawn.
         first_copies = first_copies[among[first_copies] & ~table.by_assistant[first_copies]]
         places = np.unique(np.concatenate([best, first_copies, distinct[-_NEWEST_MESSAGES:]]))
 
@@ -87,7 +87,7 @@ async def _find_statements(history: History, among: Mask, calibration: Calibrati
 
 def _make_directions(calibration: Calibration, encoding: Encoding) -> Matrix:
     """Return two search vectors: one for statements relevant to this turn, and one for clear facts or changes."""
-    probes = calibration.message_probes[:, :-1]  # the intercepts do not affect the order
+    probes = calibration.message_probes[:, :-1]  # Drop the intercepts, which don't affect the ranking.
     needs = np.maximum(calibration.probe_turn(encoding.vector), 0)
     need = WEIGHTS.needed_kind * needs @ probes[TOLD_KINDS]
     similarity = WEIGHTS.statement_cosine / (1 - encoding.chance.usual) * np.asarray(encoding.vector)
@@ -163,10 +163,10 @@ class StatementRanking:
         self._groups = self._group_with_changes(np.array(self._ranked[: self._count], np.intp))
 
     def _select_short(self, tokens: float) -> list[list[int]]:
-        """Select the groups that may be short enough to displace a match, up to a total of `tokens`."""
+        """Select the groups of statements that may be short enough to replace a match, up to `tokens` in total."""
         groups = []
         for group in self._groups:
-            # A group is newest first, so its last member is the statement that was chosen.
+            # Groups are sorted newest first, so the originally selected statement comes last.
             length = int(self._table.length[self._places[group[-1]]])
             may_be_cut = length > UNCUT_CHARACTERS
             if tokens > 0 and (may_be_cut or estimate_line(length) <= WEIGHTS.short_statement_tokens):
@@ -189,7 +189,8 @@ class StatementRanking:
         changes = shared_kind * self._change
         clearest = changes.max(axis=1, initial=WEIGHTS.least_change, keepdims=True)
 
-        # "I live in Rome" does not mention a change, but is clearly the same kind of fact as an earlier address.
+        # A clear statement of the same kind also counts as a change. For example, "I live in Rome" supersedes an
+        # earlier address.
         may_change = (shared_kind >= WEIGHTS.sure_kind) & self._in_first_person
         may_change |= changes >= np.maximum(clearest * WEIGHTS.rival_change, WEIGHTS.least_change)
 
@@ -212,7 +213,7 @@ class StatementRanking:
             if row is None or not self._is_left[number]:
                 self._is_left[number] = False
             elif place in secrets or not parts[place]:
-                self._is_left &= texts != texts[number]  # Each copy would cost another round of reading.
+                self._is_left &= texts != texts[number]  # Drop its duplicates too, to save further reads.
             elif (entries := history.logs.find_entries(self._table, place, row["content"])) is not None:
                 self._is_left &= ~entries[self._places]
                 self._is_left[number] = False

@@ -91,7 +91,7 @@ def _make_parser() -> MarkdownIt:
     """Return a parser that only handles blocks, so that inline Markdown is left unchanged."""
     parser = MarkdownIt("commonmark", {"maxNesting": 100}).enable("table").disable("inline").use(admon_plugin)
     parser.use(deflist_plugin)
-    # The blocks that these two rules can interrupt without a blank line.
+    # Both rules can interrupt these block types without a preceding blank line.
     interrupted = ["paragraph", "reference", "blockquote"]
     parser.block.ruler.before("table", "labels", _parse_label_line, {"alt": interrupted})
     parser.block.ruler.at("html_block", _parse_html, {"alt": interrupted})
@@ -163,7 +163,7 @@ def _flatten(nodes: Iterable[Node], outer_labels: tuple[str, ...], outer: tuple[
             block = Block(labels, node, containers)
             yield from _open_definitions(block) if node.type == "dl" else _open_admonition(block)
 
-        # A label line may be nested in this node, as in a list. The last one applies to the nodes that follow.
+        # Label lines can be nested inside a node such as a list. Apply the last one to the nodes that follow.
         for label_line in (inner for inner in node.walk() if inner.type == "labels"):
             labels = tuple(dict.fromkeys((*outer_labels, *label_line.meta["labels"])))
             containers = tuple(dict.fromkeys((*outer, *label_line.meta["containers"])))
@@ -261,7 +261,7 @@ def render(node: Node) -> str:
     match node.type:
         case "inline" | "code_block":
             text = _CALLOUT.sub(lambda callout: f"{_name_callout(callout)}:\n", node.content).strip()
-        case "fence":  # An empty fence is a stray closing marker.
+        case "fence":  # Drop empty code blocks, which come from stray closing fences.
             code = node.content.strip("\n")
             text = f"{node.markup}{node.info}\n{code}\n{node.markup}" if code else ""
         case "html_block":

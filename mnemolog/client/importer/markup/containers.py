@@ -22,7 +22,7 @@ from mnemolog.client.importer.markup.scanning import Edit, rewrite_prose
 LABEL_SIGN = "\x02"
 NUMBER_SIGN = "\x03"
 LABEL_CHARACTERS = 300
-_MAX_DEPTH = 20  # Beyond this nesting, the outermost containers are forgotten.
+_MAX_DEPTH = 20  # Only track this many nested containers, dropping the outermost.
 _MAX_FAILURES = 20  # Stop searching for ends after this many unclosed tags or expressions.
 _MARGIN_CHARACTERS = 80  # how far `_find_margin` looks back
 _MARKUP = re.compile(
@@ -53,7 +53,7 @@ _DIRECTIVE = re.compile(r" *+(?:\{\.?(?:callout-)?)?([\w-]*+)\}?[ |]*+(.*)")
 _MARGIN = re.compile(r"[ \t>]*+(?:(?:[-*+]|\d{1,9}[.)]) ++)?")
 """Matches what can precede a block on its line: indentation, quote markers and a list marker."""
 _SPACES = re.compile(r"[ \t]*+")
-_SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")  # what follows `<summary>`, with its end tag
+_SUMMARY = re.compile(r"((?:[^<]|<(?!/?summary))*+)</summary>")  # the text of a `<summary>`, and its end tag
 _STRING = re.compile(r"""\{\s*+(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)\s*+\}""")
 """An MDX expression that is only a string, such as `{"text"}`."""
 _STEP = re.compile(r"(?:^|[._/-]|(?=S))(?i:step|step(?:s|per)?[._-]?item)$")
@@ -112,10 +112,11 @@ class _Rewriter:
     def __init__(self, text: str, *, is_mdx: bool, by_paragraph: bool) -> None:
         self.stacks: list[tuple[Container, ...]] = []
         self._by_paragraph = by_paragraph
-        self._page = Container("page", "")  # counts the steps that are in no container
+        self._page = Container("page", "")  # numbers the steps that are outside any container
         self._text = text
         self._is_mdx = is_mdx
-        self._closed_names = set(_CLOSED_NAME.findall(text))  # A tag without an end tag opens no container.
+        # Only tags that are closed somewhere on the page can open a container.
+        self._closed_names = set(_CLOSED_NAME.findall(text))
         self._bare_lines = set(map(str.strip, text.split("\n")))
         self._stack: list[Container] = []
         self._margins_after_tags: dict[int, str] = {}
@@ -123,7 +124,8 @@ class _Rewriter:
         self._failures = 0
 
     def edit(self, match: re.Match[str]) -> Edit | None:
-        replacements = {"script": "", "tab": "!!! tab ", "gap": "\n\n"}  # Two empty lines would end an admonition.
+        # Collapse runs of blank lines, because two of them would end an admonition.
+        replacements = {"script": "", "tab": "!!! tab ", "gap": "\n\n"}
         kind = str(match.lastgroup)
         margin = self._find_margin(match.start())
         if kind == "tab" and margin is None:
@@ -146,7 +148,10 @@ class _Rewriter:
         return ("\n", end) if end else None
 
     def _read_expression(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Replace a string expression with its text, and remove code blocks. Inline code is kept, to show the gap."""
+        """Replace an MDX string expression with its text, and remove standalone expressions.
+
+        Inline expressions are kept, so that the sentence doesn't silently lose a word.
+        """
         if not self._is_mdx:
             return None
         if string := _STRING.match(self._text, match.start()):
@@ -169,7 +174,8 @@ class _Rewriter:
         kind, title = directive.groups()
         if kind.endswith("-end"):  # `::: zone-end` of DocFX
             return self._close(sign, directive.end()) or ("", directive.end())
-        if title.endswith(":::") or title.startswith("."):  # on one line, or `::: package.module` of mkdocstrings
+        # Handle one-line directives, and mkdocstrings' `::: package.module`.
+        if title.endswith(":::") or title.startswith("."):
             text = title.rstrip(": ")
             is_prose = text and not text.startswith(".") and '="' not in text
             return f"{kind.capitalize()}: {text}" if is_prose else "", directive.end()
@@ -202,13 +208,14 @@ class _Rewriter:
         source = self._text[match.end() : end]
         if source.endswith("/>"):
             return self._read_empty_tag(name, source), end
-        if name not in self._closed_names:  # a placeholder or a type, as in `List<String>`
+        # A tag that is never closed is probably a placeholder or a type, as in `List<String>`.
+        if name not in self._closed_names:
             self._failures += "<" in source
             return None
         return self._open_tag(name, source, margin, end)
 
     def _read_template(self, match: re.Match[str], margin: str | None) -> Edit | None:
-        """Read a Liquid, Hugo or Markdoc tag. Inline tags are kept, because they may stand for words."""
+        """Read a Liquid, Hugo or Markdoc tag. Inline tags are kept, because they may expand to part of a sentence."""
         closes, name, source = _TEMPLATE.findall(match[0].strip("{}<>%- \n"))[0]
         if closes:
             return self._close(name, match.end(), inline=match[0])
@@ -250,7 +257,7 @@ class _Rewriter:
         if name.lower().endswith(("tabs", "tabpane")):
             return self._open(_make_tab_group(name, source, margin), end)
 
-        # In JSX, an unnamed string is part of an expression.
+        # Ignore unnamed strings in JSX tags, because they belong to an expression rather than an attribute.
         attributes = {key: text for key, text in tags.list_attributes(source) if key or "{" not in source}
         label = tags.find_label(name, attributes)
         if self._stack:
@@ -261,7 +268,7 @@ class _Rewriter:
         self._number_step(container, name, source)
         is_before_words = not self._ends_line(end) and not self._text.startswith("<", end)
         if is_before_words and not container.label and not name.islower():
-            container.margin = None  # An inline element, such as a link, that happens to start a sentence.
+            container.margin = None  # Treat it as an inline element, such as a link at the start of a sentence.
 
         return self._open(container, end, tags.find_text(attributes, label))
 

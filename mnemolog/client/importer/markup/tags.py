@@ -12,7 +12,7 @@ _SCRIPT_TOKEN = re.compile(
 """Matches a JavaScript or JSX string, a bracket, or the end of a block."""
 _ATTRIBUTE = re.compile(r"""(?:(?<![\w-])([\w-]++) ?[=:] ?\{?)?(?:"([^"]*+)"|'([^']*+)'|`([^`]*+)`)""")
 """`label="Germany"`, `label={'Germany'}`, `label: "Germany"`, or a value without a name."""
-_TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")  # a code span, which group 1 keeps, or a tag
+_TAG = re.compile(r"(`[^`]*+`)|</?[A-Za-z][^<>]*+>")  # a tag, or a code span to preserve (group 1)
 # The attributes that can label a container, in order of preference. "" is an unnamed value.
 _TITLES = ("label", "title", "header", "heading", "summary", "question", "caption", "tabname", "tab")
 _NAMES = ("name", "", "value", "path", "query", "body")
@@ -28,7 +28,7 @@ _INDEPENDENT = re.compile(
 )
 """Matches the names of containers that are not steps, such as `TabItem` and `ParamField`.
 
-Directives are `:` and `/`.
+The names `:` and `/` represent directives.
 """
 
 

@@ -104,7 +104,8 @@ def _list_current(steps: Sequence[Fields], replaced_prompts: set[int]) -> Iterat
     rewound_ids: set[str] = set()
     is_rewound = False
     for index, step in enumerate(steps):
-        if step.get("type") != _QUEUE:  # Queue entries are outside the tree, and follow the previous step.
+        # Queue entries have no parent, so they count as rewound if the previous step was.
+        if step.get("type") != _QUEUE:
             parent = find_name(step, "parentUuid")
             is_rewound = bool(parent) and (parent in rewound_ids or index in replaced_prompts)
         if is_rewound:
@@ -172,13 +173,14 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
 
 def _find_dequeued(step: Fields, text: str, waiting: Mapping[int, str]) -> list[int]:
     """Return the indexes of the queued prompts that this step consumes."""
-    if step.get("preventContinuation"):  # A hook blocked the quoted prompt, or else the latest one.
+    # A hook blocked a prompt. Use the one that its message quotes, or else the most recent.
+    if step.get("preventContinuation"):
         quoted = [index for index, prompt in waiting.items() if prompt in text]
         return quoted or [max(waiting)]
 
     if step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system"):
-        # The user recalled a prompt for editing, or it became a step, possibly merged with others. The empty strings
-        # add line breaks at both ends, so that only whole lines match.
+        # A prompt leaves the queue when the user takes it back to edit it, or when it is sent, possibly along with
+        # others. Surround the text with line breaks so that only whole lines match.
         lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
         return [index for index, prompt in waiting.items() if len(prompt) < len(lines) and f"\n{prompt}\n" in lines]
     return []

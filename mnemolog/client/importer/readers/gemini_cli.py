@@ -114,7 +114,7 @@ class _Transcript:
 
         Gemini CLI often writes the retained messages again, with new ids and timestamps.
         """
-        # A message's content is its (type, text). Only messages after the last removed one can be copies.
+        # Compare messages by type and text. Only those after the last removed message can be copies.
         originals = defaultdict(list)
         later_messages: list[tuple[str, tuple[str, str]]] = []
         for message_id, message in self.messages.items():
@@ -131,7 +131,8 @@ class _Transcript:
             for message_id, content in reversed(later_messages)
             if originals[content]
         }
-        if 2 * len(copies) > len(later_messages):  # Otherwise the same thing was just said twice.
+        # Require most messages to match, because a few matches may be genuine repeats.
+        if 2 * len(copies) > len(later_messages):
             copy_ids = set(copies.values())
             self.messages = {
                 copies.get(message_id, message_id): message

@@ -21,18 +21,18 @@ from mnemolog.client.importer.items import ORIGIN, ExportedMemory
 _HEADING = re.compile(r"(#{1,6})\s+(.*)")
 _BOLD_LABEL = re.compile(r"\*\*([^*]+)\*\*(:?)$")
 """Matches `**Work**` or `**Work**:` on its own line, which is treated as the lowest heading level."""
-_UNDERLINE = re.compile(r"(={3,}|-{3,})$")  # makes the line above it a heading
+_UNDERLINE = re.compile(r"(={3,}|-{3,})$")  # the underline of a setext heading
 _BULLET = re.compile(r"(?:[-*+•]|\d{1,3}[.)])\s+")  # `- `, `1. ` or `1) `
 _LINE_START = re.compile(rf"^[\s#]*+(?:{_BULLET.pattern})?")  # indentation, a heading's hashes, and a bullet
 _RULE = re.compile(r"[-*_=]{3,}$")  # a horizontal rule, such as `***`
 _FENCE = re.compile(rf"\s*(?P<bullet>{_BULLET.pattern})?(?P<fence>`{{3,}}(?=[^`]*$)|~{{3,}})")
 """Matches an opening code fence, including one at the start of a list item."""
-_CLOSING_HASHES = re.compile(r" #{1,6}$")  # the end of `## Food ##`
+_CLOSING_HASHES = re.compile(r" #{1,6}$")  # the closing hashes in `## Food ##`
 _FIELD = re.compile(r"[\w-]+:")  # `title:`, which distinguishes front matter from a horizontal rule
 _BOLD_LEVEL = 7
 """The heading level for bold labels, below Markdown's six levels."""
 _SENTENCE_WORDS = 3  # the fewest words that count as a sentence
-# The escapes are the full-width forms that Chinese and Japanese use.
+# Include the full-width punctuation used in Chinese and Japanese.
 _COLONS = (":", "\uff1a")
 _SENTENCE_ENDS = (".", "!", "?", "\u3002", "\uff01", "\uff1f")
 _SENTENCE_GAP = re.compile(r"(?<=\w{4}[.!?])\s+(?=[A-Z])")
@@ -91,8 +91,9 @@ class _Block:
         if not lead.endswith(_SENTENCE_ENDS):
             return lead[-_LONGEST_LEAD_CHARACTERS:]
 
-        # A sentence such as "Never give her these." changes the meaning of its list. Dropping the full stop makes the
-        # lead differ from the paragraph, so the paragraph also remains a separate memory.
+        # Use the last sentence as the lead, because one like "Never give her these." changes the meaning of the list.
+        # Drop the full stop, so that the lead differs from the paragraph and the paragraph is still stored as its own
+        # memory.
         sentence = _SENTENCE_GAP.split(lead)[-1][-_LONGEST_LEAD_CHARACTERS:-1]
         return sentence if len(sentence.split()) >= _SENTENCE_WORDS or not sentence.isascii() else ""
 
@@ -155,9 +156,10 @@ def _shorten_heading(heading: str) -> str:
 
 
 def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
-    """Yield each block with the lead that introduces it.
+    """Yield each block with its lead, which is the text that introduces it.
 
-    A block that is only a lead is skipped, unless it has its own lead, which would otherwise be lost.
+    A block that only introduces the next one is skipped. If it has a lead of its own, it is kept so that lead isn't
+    lost.
     """
     block = next(blocks, None)
     lead = ""
@@ -205,7 +207,7 @@ def _flag_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
             fence = opening["fence"] if opening else ""
             yield line, bool(opening and not opening["bullet"])
 
-    yield from ((line, False) for line in comment)  # It was never closed, so it is text.
+    yield from ((line, False) for line in comment)  # Treat an unclosed comment as ordinary text.
 
 
 def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
@@ -252,7 +254,7 @@ def _settle_sections(blocks: Iterable[_Block]) -> Iterator[_Block]:
     for section, members in groupby(blocks, key=attrgetter("section")):
         if section.level <= empty_section.level:
             yield from _recover_sentence(empty_section)
-        # The section counts as empty until one of its blocks has text.
+        # Assume that the section is empty until we find a block with text.
         empty_section = section
         for block in _end_bold_label(section, (block for block in members if block.text)):
             empty_section = _Section()
@@ -269,9 +271,9 @@ def _recover_sentence(bare: _Section) -> Iterator[_Block]:
 
 
 def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Limit a bold label to the first list or paragraph after it.
+    """End a bold label's section after the first list or paragraph.
 
-    After a paragraph, this only applies if the label ends with a colon or sentence punctuation.
+    A paragraph only ends the section if the label ends with a colon or sentence punctuation.
     """
     outer = section.close()
     first = None

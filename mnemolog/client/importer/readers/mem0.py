@@ -64,7 +64,8 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
     for memory in record["memories"]:
         row = dict(as_dict({"memory": memory} if isinstance(memory, str) else memory))
-        if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows use OpenMemory's internal user id
+        # Replace OpenMemory's internal user id with the user's name.
+        if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:
             row["user_id"] = name
         row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
         yield _parse_memory(row, source)
@@ -86,7 +87,7 @@ def _parse_table_row(row: TableRow, source: Source) -> Item:
     if _is_memory(row):
         return memory
 
-    # The author may be someone else, so this is not treated as the user's memory.
+    # The row may have been written by someone other than the user, so only shared imports accept it.
     author = find_name(row, "author")[:SPEAKER_CHARACTERS]
     return Skipped(role=author, cause="unknown role" if author else "unknown form", shared_row=memory)
 
@@ -95,11 +96,12 @@ def _make_memory_with_subject(row: TableRow, source: Source) -> ExportedMemory:
     """Return a row in the latest shared format, whose text starts with the cells that give its subject."""
     fields, cells, subject = row.with_subject
     memory = _make_memory(fields, source)
-    # In a subject, `state` and `score` are ordinary columns rather than Mem0's internal fields.
+    # Keep subject columns named `state` or `score` in the metadata, even though Mem0 uses those names internally.
     metadata = {cell.name: cell.value for cell in cells[:-1] if cell.name} | memory.metadata | {SUBJECT: subject}
 
     key = memory.key
-    if row.long_cells and "id" not in fields:  # Rows that differ only in these cells must not merge.
+    # Add the long cells to the key, so that rows that differ only in those cells stay separate.
+    if row.long_cells and "id" not in fields:
         key += "/" + hash_text("\n".join(cell.value for cell in row.long_cells))
     return replace(memory, key=key, metadata=metadata)
 
@@ -144,7 +146,7 @@ def _find_expiry(fields: Fields, source: Source) -> str | None:
     """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
     for name in EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
-            # Midnight is meant literally if the export gave a time of day or a Unix timestamp.
+            # Midnight only indicates a plain date if the export gave neither a time of day nor a Unix timestamp.
             is_date_only = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))
             if time >= _NEVER:
                 return None

@@ -23,7 +23,8 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     del source
     if "text" in record:
         memory = {name: value for name, value in record.items() if value} | {"content": record["text"]}
-        if record.get("retired") in ("replaced", "repeated"):  # Listings lack the lineage that these states need.
+        # These states need a link to the replacing memory, which `mnemolog list` doesn't include.
+        if record.get("retired") in ("replaced", "repeated"):
             memory["retired"] = "removed"
         record = {"user": record["user"], "memories": [memory]}
     export = read_export(record)

@@ -36,7 +36,7 @@ class Scope:
 
     @property
     def may_be_step(self) -> bool:
-        """Whether the text could be an instruction by itself."""
+        """Whether this heading or label could be a step in a procedure."""
         if self.is_apart:
             return find_step_number(self.text) is not None
         return not tags.is_admonition(self.text)
@@ -142,14 +142,15 @@ class _Outline:
         frame = self._frames[-1]
         level, name = read_heading(heading.node)
         if level == 1 and frame.container.may_be_code:
-            # In code, a line that begins with "#" is a comment.
+            # The container may hold code, so treat this line as a comment rather than a heading.
             return make_paragraph(f"# {render(heading.node)}")
 
         kept_scopes = [scope for scope in frame.path[frame.fixed :] if scope.level < level]
         frame.path = (*frame.path[: frame.fixed], *kept_scopes)
 
         scope = Scope(name, "heading", is_apart=not frame.is_in_sequence, level=level)
-        if frame.container.has_steps and frame.step_level in {0, level}:  # Nextra: <Steps> ### Install ### Run </Steps>
+        # Nextra uses the headings inside `<Steps>` as step titles.
+        if frame.container.has_steps and frame.step_level in {0, level}:
             frame.step_level = level
             frame.step_count += 1
             scope = Scope(number_title(frame.step_count, name), "step", level=level)
@@ -169,7 +170,7 @@ class _Outline:
         if following.containers[:depth] != heading.containers[:depth]:
             return True
         if any(not tags.is_independent(container.name) for container in following.containers[depth:]):
-            return False  # Step headings can have any level.
+            return False  # The next block may be inside a step, whose heading can have any level.
         if is_numbered or self._frames[-1].is_in_sequence:
             return _is_bare(heading, following)
         return is_lone_sentence(heading, following)

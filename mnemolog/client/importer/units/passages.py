@@ -20,7 +20,10 @@ from mnemolog.client.importer.markup.containers import LABEL_CHARACTERS
 from mnemolog.client.importer.units.unit import ONE_ROW, name_part
 
 _INTRODUCES = re.compile(r"[:\uff1a?\uff1f][*_]*$|^[*_]*Q[:.]|^\*\*[^*]+\*\*$")
-"""Such as "Send these:", "Who pays?", "Q: Tell me more." and "**Hotels**"."""
+"""Matches text that introduces the next block, such as "Send these:", "Who pays?", "Q:
+
+Tell me more." or "**Hotels**".
+"""
 _MARKUP = re.compile(
     r"!\[\[[^\[\]]*+\]\]|!\[[^\[\]]*+\](?:\[[^\[\]]*+\])?(?:\([^()]*+\))?|\]\([^()]*+\)|</?[a-z][\w-]*+(?:[\s/][^<>]*+)?>"
     r"|\{(?:[{%]| ?[:.#])[^{}]*+\}|\[_?toc_?\]|&nbsp;|^\^[\w-]++$|^--8<--.*|[\s!-/:-@\[-`{-~\u2010-\u2027]",
@@ -30,7 +33,7 @@ _MARKUP = re.compile(
 _SUBPAGE = re.compile(r"\A\[[^\[\]]*+\]\([^\s:]*%20[0-9a-f]{32}\.(?:md|csv)\)")
 """Matches Notion's link to a subpage, which would match that page's questions without answering them."""
 PART_CHARACTERS = 1_500
-"""At this size, a part and its headings fit in half of the default budget."""
+"""The maximum length of a part, chosen so that it fits in half of the default budget along with its headings."""
 
 
 @dataclass(slots=True, eq=False)
@@ -167,10 +170,10 @@ def pass_leads(passages: Sequence[Passage]) -> list[Passage]:
     introduction = None
     for passage in passages:
         if introduction is None or not _is_below(passage, introduction):
-            # This passage ends the current introduction, and may start a new one.
+            # The current introduction doesn't apply to this passage, which may itself be a new introduction.
             introduction = passage if passage.introduces else None
         elif not is_within(joined[-1].labels, passage.labels):
-            # This is a container's first passage. Once the introduction is copied, the original can be dropped.
+            # Copy the introduction into the container's first passage, and drop the original.
             passage.lead = f"{introduction.lead}\n\n{passage.lead}".strip()
             if joined[-1] is introduction:
                 joined.pop()

@@ -92,7 +92,7 @@ def _pair_steps(passages: Sequence[PlacedPassage]) -> Iterator[tuple[_Step, _Ste
         previous = siblings.get((step.path, previous_label))
         if previous is None and latest is not None and latest.label == previous_label:
             previous = latest
-        if previous is None:  # The author may have skipped a number.
+        if previous is None:  # Allow for one skipped number.
             previous = siblings.get((step.path, StepNumber(word, number - 2)))
 
         if previous is not None and step.start - previous.start <= _MAX_STEP_PASSAGES:
@@ -106,7 +106,7 @@ def _list_steps(passages: Sequence[PlacedPassage]) -> Iterator[_Step]:
     ends = {scope: index + 1 for index, placed in enumerate(passages) for scope in placed.path}
     for index, placed in enumerate(passages):
         for depth, scope in enumerate(placed.path):
-            end = ends.pop(scope, None)  # A scope counts once, at its first passage.
+            end = ends.pop(scope, None)  # Pop the scope, so that it is only yielded for its first passage.
             if end is not None and (label := _read_number(scope.text)):
                 yield _Step(label, placed.path[:depth], index, end)
 

@@ -105,7 +105,10 @@ def _list_fragments(passages: Iterator[PlacedPassage]) -> list[_Fragment]:
 
 
 def _may_be_chapter(heading: Scope) -> bool:
-    """Distinguish a chapter such as "3. Limits", whose tables are split by row, from "Step 3: Grant these rights"."""
+    """Return whether a heading may be a numbered chapter, such as "3. Limits", rather than an explicit step.
+
+    Tables in chapters are split by row, unlike those under a heading such as "Step 3: Grant these rights".
+    """
     number = find_step_number(heading.text)
     return not heading.is_apart and number is not None and not number.word
 
@@ -133,7 +136,8 @@ def _pack_section(fragments: Sequence[_Fragment], depth: int) -> Iterator[list[_
             yield [bundle]
         elif parts and _can_join(parts[-1], bundle):
             parts[-1] += bundle
-        elif parts and _begins_with_question(parts[0]) and _begins_with_question(bundle):  # the entries of an FAQ
+        elif parts and _begins_with_question(parts[0]) and _begins_with_question(bundle):
+            # Keep FAQ entries independent, rather than numbering them as parts of one text.
             yield parts
             parts = [bundle]
         else:
