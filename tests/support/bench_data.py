@@ -1,4 +1,4 @@
-"""Generated stand-ins for the public data that benchmarks read. They have each set's format, and none of its text."""
+"""Synthetic versions of the public benchmark datasets, with the same formats but none of the original text."""
 
 import json
 import os
@@ -19,7 +19,7 @@ def make_sentence():
 
 
 def write_files(folder, files):
-    """Write each text as it is, and other values as JSON. Return the folder."""
+    """Write strings verbatim and other values as JSON, and return the folder."""
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(content if isinstance(content, str) else json.dumps(content), "utf-8")
@@ -27,7 +27,7 @@ def write_files(folder, files):
 
 
 def write_repository(folder, files, branch="main"):
-    """Make a bare repository with one commit of some files."""
+    """Create a bare repository with a single commit of these files."""
     tree = write_files(folder.with_suffix(".tree"), files)
     environment = {"PATH": os.environ["PATH"], "GIT_DIR": str(folder), "GIT_CONFIG_NOSYSTEM": "1"}
     in_tree = ["--work-tree", tree, "-c", "user.name=test", "-c", "user.email=test@example.com"]
@@ -36,7 +36,7 @@ def write_repository(folder, files, branch="main"):
 
 
 def make_locomo(turns=20, questions=2):
-    """Return ten chats. Each question names a word of the turn that is its evidence and its answer."""
+    """Return ten chats. Each question contains a word from the turn that answers it."""
     return [_make_locomo_chat(turns, questions) for _ in range(10)]
 
 
@@ -77,7 +77,7 @@ def make_beam_chat(exchanges):
 
 
 def make_dialogue():
-    """Return a dialogue of Schema-Guided Dialogue, in which a table is booked for the day after its today."""
+    """Return a Schema-Guided Dialogue sample in which the user books a table for the next day."""
     place = make_sentence().split()[1]
     call = {"service_call": {"parameters": {"place": place}}, "service_results": [{"place": place}], "slots": []}
     spans = [{"start": 0, "exclusive_end": len(place)}]
@@ -99,7 +99,7 @@ def make_business_scene():
 
 
 def make_transcript(number, turns):
-    """Return a transcript of Claude Code, with a tool call in each turn."""
+    """Return a Claude Code transcript with a tool call in each turn."""
     messages = []
     for turn in range(turns):
         call = {"type": "tool_use", "id": f"call{turn}", "name": "Bash", "input": {"command": make_sentence()}}
@@ -161,7 +161,7 @@ def _make_article():
 
 
 def write_translations(wheel, language, translations):
-    """Write a wheel with one compiled catalog of gettext."""
+    """Write a wheel that contains one compiled gettext catalog."""
     entries = sorted({"": "Content-Type: text/plain; charset=UTF-8\n", **translations}.items())
     texts = [text.encode() for column in zip(*entries, strict=True) for text in column]
     header_bytes = 28

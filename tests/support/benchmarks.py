@@ -1,6 +1,7 @@
-"""Run a benchmark in a process of its own, at a tiny size.
+"""Run a benchmark in a subprocess, at a tiny size.
 
-Most sizes are constants of the benchmarks, since figures are comparable only at one size. Tests override them by name.
+Most sizes are constants in the benchmarks, because results are only comparable at the same size. Tests override these
+constants by name.
 """
 
 import ast
@@ -20,7 +21,10 @@ ROOT = Path(__file__).parents[2]
 
 
 def run_benchmark(module, *arguments, constants=None, exit_codes=(0,), **settings):
-    """Return the output of `python -m MODULE`. `constants` has dotted names, and `settings` are mnemolog's."""
+    """Run `python -m MODULE` and return its output.
+
+    `constants` overrides values by dotted name, and `settings` become `MNEMOLOG_*` variables.
+    """
     command = [sys.executable, "-m", __name__, module, repr(constants or {}), *map(str, arguments)]
     environment = os.environ | {f"MNEMOLOG_{name.upper()}": str(value) for name, value in settings.items()}
     result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
@@ -29,7 +33,7 @@ def run_benchmark(module, *arguments, constants=None, exit_codes=(0,), **setting
 
 
 def run_part(part, folder, *arguments, constants=None, **settings):
-    """Return the figures that `make bench` stores for a part. They go into copies of the results and the page."""
+    """Run one part of `make bench` against copies of the results files, and return its measurements."""
     copies = {
         "bench.__main__.RESULTS": ROOT / "bench/results.json",
         "bench.page.PAGE": ROOT / "docs/reference/measurements.md",
@@ -44,7 +48,7 @@ def run_part(part, folder, *arguments, constants=None, **settings):
 
 
 def require_peers(*arguments):
-    """Install the products that a benchmark compares with, or skip the test, since a download can fail."""
+    """Install the products that a benchmark compares against, or skip the test if the download fails."""
     from bench.peers import install_peers
 
     try:
@@ -54,7 +58,7 @@ def require_peers(*arguments):
 
 
 def read_table(output):
-    """Return the rows of a Markdown table by their first cell, each with its other cells by their heading."""
+    """Parse a Markdown table into a dict of rows, keyed by the first cell and then by column heading."""
     rows = [[cell.strip() for cell in line[1:-1].split("|")] for line in output.splitlines() if line.startswith("|")]
     return {row[0]: dict(zip(rows[0][1:], row[1:], strict=True)) for row in rows[2:]}
 

@@ -11,10 +11,10 @@ _ONE_OFF = {message for message, _, is_lasting in controls._REQUESTS if not is_l
 
 @dataclass
 class CarefulModel:
-    """Answers from tables.
+    """A fake model that answers from lookup tables.
 
-    `notes` maps a part of a message to its sentence, or to the sentence and its kind. `changes` has the pairs of notes
-    that contradict each other. In a pair of `covers`, the first note says all that the second says.
+    `notes` maps a substring of a message to a note, or to a note and its kind. `changes` lists pairs of notes that
+    contradict each other. In each `covers` pair, the first note implies the second.
     """
 
     notes: dict
@@ -53,7 +53,7 @@ class CarefulModel:
         return "none"
 
     def read(self, lines):
-        """Trust every line. Attribute an assistant's line to the user's reply."""
+        """Yield a note for every matching line. Notes from an assistant's line cite the user's reply."""
         for line in (line for line in lines if not line.get("earlier")):
             for note in (note for part, note in self.notes.items() if part in line["text"]):
                 text, kind = (note, "fact") if isinstance(note, str) else note

@@ -36,13 +36,12 @@ class Authority:
         self.ca.write_bytes(self._certificate.public_bytes(serialization.Encoding.PEM))
 
     def server(self, name: str = "server") -> Pair:
-        """Issue the certificate of a server on this machine."""
+        """Issue a server certificate for this machine."""
         names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]  # a broker also connects to itself
         return self._issue(name, [(x509.SubjectAlternativeName(names), False), (x509.ExtendedKeyUsage(usages), False)])
 
     def client(self, name: str = "client") -> Pair:
-        """Issue the certificate of a client."""
         return self._issue(name, [(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), False)])
 
     def _issue(self, name: str, extensions: list[tuple[x509.ExtensionType, bool]]) -> Pair:

@@ -1,4 +1,4 @@
-"""A scripted model behind the chat route, which speaks OpenAI's protocol and remembers its requests."""
+"""A scripted OpenAI-compatible model for the chat route, which records its requests."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ def start_stream(request):
 
 
 class ChatModel:
-    """Answers with the next entry of `script`: a text, a message, a status, or a function of the request.
+    """Replies with the next entry of `script`: a text, a message, a status code, or a function of the request.
 
-    A function may answer by itself, or return one of the others.
+    A function can write the response itself, or return one of the other values.
     """
 
     def __init__(self):

@@ -1,4 +1,4 @@
-"""Let time pass for the folders of this process."""
+"""Advance the clock for all data folders opened in this process."""
 
 from types import SimpleNamespace
 

@@ -42,12 +42,12 @@ def made(said: Said) -> dict[str, Any]:
 
 
 def begin(data: Path) -> None:
-    """Make an empty log, as a server does at its first start."""
+    """Create an empty log, as a server does on its first start."""
     asyncio.run(FolderFiles(data).log().close())
 
 
 def bring(data: Path, command: Command) -> None:
-    """Put a command in the folder's log, for the next command that writes to decide."""
+    """Append a command to the folder's log, leaving it undecided until the next CLI write."""
 
     async def append() -> None:
         log = FolderFiles(data).log()

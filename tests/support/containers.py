@@ -1,8 +1,8 @@
-"""Servers in Docker containers, the tests' second choice.
+"""Run test servers in Docker containers.
 
-The first is a server named in the environment, the last a locally installed one. For Kafka, a local broker comes before
-a container. With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), a server that is unavailable is a failure,
-never a skip.
+A server configured in the environment is preferred, and a locally installed one is the fallback. For Kafka, a local
+broker is preferred to a container. With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), an unavailable server
+fails the test instead of skipping it.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def qdrant() -> str:
 
 
 def start_qdrant() -> tuple[str, DockerContainer]:
-    """Start a Qdrant on a fixed port, which it keeps when it is started again. Raises NotHad."""
+    """Start Qdrant on a fixed port that survives restarts. Raises NotHad."""
     _image(QDRANT_IMAGE)
     port = free_port()
     container = DockerContainer(QDRANT_IMAGE).with_bind_ports(6333, port).with_env("QDRANT__TELEMETRY_DISABLED", "true")

@@ -11,12 +11,10 @@ DEFAULT = {"type": "soft_delete", "trigger": {"ttl": 15_552_000}}
 
 
 def space_of(server: Server) -> str:
-    """Open a space and return its path."""
     return f"memory/{server.api('POST', 'memory/new/').json()['memorySpaceId']}/"
 
 
 def session_of(server: Server) -> str:
-    """Open a session in a new space and return its path."""
     path = space_of(server) + "sessions/"
     body = {"participants": ["ada"], "lifecycleStrategies": [DEFAULT]}
     return f"{path}{server.api('POST', path, json=body).json()['id']}/"

@@ -7,7 +7,7 @@ from mnemolog.client import AsyncTurn
 
 
 class Crash(BaseException):
-    """Ends an attempt as a kill or a cancellation does."""
+    """Simulates a kill or cancellation during an attempt."""
 
 
 class Desk:

@@ -12,9 +12,9 @@ _CHUNK_BYTES = 1 << 20
 
 
 class DistantRedis(socketserver.ThreadingTCPServer):
-    """Delays each request. `round_trips` counts the reads of the views in sequence, so those that overlap count once.
+    """A proxy that delays each request. `round_trips` counts sequential view reads, so concurrent reads count once.
 
-    These reads are scripts. Polls for a write's checkpoint and checks of the server follow the clock, and do not count.
+    Only script calls are counted. Checkpoint polls and server checks depend on timing, so they are excluded.
     """
 
     daemon_threads = True
@@ -40,7 +40,7 @@ class DistantRedis(socketserver.ThreadingTCPServer):
 
 class _Connection(socketserver.BaseRequestHandler):
     trip = 0
-    """The last request's place in the sequence: one after the latest reply that any connection had by then."""
+    """The last request's round trip number: one more than that of the latest reply on any connection."""
 
     def handle(self):
         self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -12,7 +12,10 @@ from tests.support.desk import call
 
 
 def check_double_click_and_approval(clients, user):
-    """Check that each runs its tool once. The tool ignores its key, so only the sequencer can prevent a second run."""
+    """Check that a double click and a double approval each run the tool once.
+
+    The tool ignores its idempotency key, so only the sequencer can prevent a second run.
+    """
     payments, is_approved = [], True
 
     def refund(reason: str, idempotency_key):

@@ -1,4 +1,4 @@
-"""Random tests try a quarter of their examples or rounds, unless `--hypothesis-profile=thorough` is given, as in CI."""
+"""Randomized tests run a quarter of their examples by default. CI runs all with `--hypothesis-profile=thorough`."""
 
 from hypothesis import settings
 

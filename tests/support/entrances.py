@@ -26,7 +26,7 @@ def encode_structured(event):
 
 
 class Entrance:
-    """`binding` is the CloudEvents protocol binding that it accepts."""
+    """Base class for an entry point. `binding` is the CloudEvents protocol binding that it accepts."""
 
     binding = "http"
 
@@ -78,7 +78,7 @@ class Inbox(Entrance):
                 record = producer.send(cluster.topic("memory.inbox"), body, b"user", encoded).get(60)
                 places.append(f"memory.inbox@0@{record.offset}")
 
-        # There is one partition, so this event is the last to be applied.
+        # With a single partition, this final event is applied after all the others.
         with Publisher(cluster.servers, tenant="acme", actor=SOURCE, topic_prefix=cluster.prefix, inbox=True) as last:
             receipt = last.publish(MemoryEvent(user="last", text="Done."))
             last.outcome(receipt, 120)

@@ -1,4 +1,4 @@
-"""The examples and the manual's programs, run as their readers would."""
+"""Helpers that run the examples and the documentation's code blocks as a reader would."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SUPPORT_AGENT = _ROOT / "examples" / "support_agent"
 
 
 def run_example(name: str, *arguments: str, said: str = "") -> str:
-    """Run an example in a process of its own; return what it prints."""
+    """Run an example in a subprocess, and return its output."""
     environment = {**os.environ, "PYTHONPATH": str(_ROOT)}
     command = [sys.executable, f"examples/{name}", *arguments]
     done = subprocess.run(command, cwd=_ROOT, env=environment, input=said, capture_output=True, text=True, check=False)
@@ -22,7 +22,7 @@ def run_example(name: str, *arguments: str, said: str = "") -> str:
 
 
 def read_programs(page, language="python"):
-    """Return the blocks of code on a page of the manual."""
+    """Return the code blocks on a documentation page."""
     return re.findall(rf"```{language}\n(.*?)```", (_ROOT / "docs" / page).read_text("utf-8"), re.DOTALL)
 
 
@@ -56,12 +56,12 @@ def matches(shown, printed):
     """Return whether a page shows this output. Ids and dates may differ, and "…" matches anything."""
     parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
     pattern = ".*".join(map(re.escape, parts))
-    # A count that the page leaves out may be 1, so "… usage records" also matches "1 usage record".
+    # An elided count may be 1, so "… usage records" also matches "1 usage record".
     pattern = re.sub(r"\.\*((?:\\ [a-z]+){1,2}?)s\b", r".*(?:\1s|\\b1\1)", pattern)
     return re.fullmatch(pattern, printed, re.DOTALL)
 
 
 def join_lines(script):
-    """Return the commands of a block of shell, one for each line, without empty lines and comments."""
+    """Split a shell block into one command per line, dropping blank lines and comments."""
     lines = script.replace("\\\n", " ").splitlines()
     return [line for line in lines if line.strip() and not line.startswith("#")]

@@ -1,4 +1,4 @@
-"""Read a person's export from the views alone, without the earlier values that the log would add."""
+"""Read a user's export from the views only, without the earlier versions from the log."""
 
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people.models import PersonRef

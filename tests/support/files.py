@@ -1,4 +1,4 @@
-"""Search the bytes of a folder whose owner may be running, without any code of mnemolog."""
+"""Search the raw bytes of a data folder, even while its server is running, without using mnemolog's code."""
 
 import errno
 import os
@@ -24,12 +24,12 @@ def read_files(folder):
                     yield path, _read_without_holes(path)
                     read_versions.add(version)
             except FileNotFoundError:
-                if not path.is_symlink():  # A dangling link would be missing in every pass.
+                if not path.is_symlink():  # Skip dangling symlinks, which would be missing on every pass.
                     is_complete = False
 
 
 def find_files(folder, *needles):
-    """Return the names of the files that hold any of these bytes."""
+    """Return the names of the files that contain any of these byte strings."""
     return {path.name for path, raw in read_files(folder) if any(needle in raw for needle in needles)}
 
 
@@ -39,7 +39,7 @@ def _list_files(folder):
 
 
 def _read_without_holes(path):
-    """The vector engine's files are large and sparse."""
+    """Read a file, skipping its holes, because the vector engine's files are large and sparse."""
     if not hasattr(os, "SEEK_DATA"):  # Windows
         return path.read_bytes()
     parts, end = [], 0

@@ -32,5 +32,5 @@ def ids(data: Path, kind: str) -> list[str]:
 
 
 def files_with(folder: Path, text: str) -> list[str]:
-    """Return the files under a folder that hold a text."""
+    """Return the files under a folder that contain a text."""
     return sorted(find_files(folder, text.encode()))

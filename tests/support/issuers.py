@@ -28,7 +28,7 @@ AUDIENCE = "mnemolog"
 CLIENT, SECRET = "console", "s+cret/=&"
 OPEN = frozenset({"openid", "memory", "offline_access"})
 _KEYS = itertools.cycle(rsa.generate_private_key(65_537, 2_048) for _ in range(4))
-"""Making a key takes longer than most tests. Issuers of one test still get different ones."""
+"""A pool of keys, because generating one is slower than most tests. Issuers in the same test get different keys."""
 
 
 class Issuer:
@@ -46,9 +46,9 @@ class Issuer:
         self.registered: dict[str, frozenset[str]] = {}
         """Clients without a secret, and the scopes that they may ask for."""
         self.missing = False
-        """Whether it answers everything with 404."""
+        """Whether the issuer responds to every request with 404."""
         self.known = False
-        """Whether the browser has signed in before, and is sent back at once."""
+        """Whether the browser is already signed in, and is therefore redirected immediately."""
         self.granted: dict[str, Any] = {}
         """Claims of the next access tokens."""
         self.proven: dict[str, Any] = {}
@@ -72,7 +72,7 @@ class Issuer:
         return jwt.encode(signed, self.keys[key] if by is None else by, algorithm, headers)
 
     def shown(self) -> Mapping[str, Any]:
-        """Return its public keys as a JSON Web Key Set."""
+        """Return the issuer's public keys as a JSON Web Key Set."""
         return {"keys": [{**_public(key), "kid": name, "use": "sig"} for name, key in self.keys.items()]}
 
     def answer(self, path: str) -> bytes:
@@ -92,7 +92,7 @@ class Issuer:
             return json.dumps(described).encode()
         if path == "/.well-known/oauth-authorization-server":
             more = {
-                "authorization_endpoint": f"{self.url}/authorize",  # `mcp` cannot add to a query
+                "authorization_endpoint": f"{self.url}/authorize",  # `mcp` cannot append to a query string
                 "registration_endpoint": f"{self.url}/register",
                 "response_types_supported": ["code"],
                 "code_challenge_methods_supported": ["S256"],
@@ -117,7 +117,7 @@ class Issuer:
         return f"{given['redirect_uri']}?{urlencode({**answer, 'state': given['state']})}"
 
     def register(self, wanted: Mapping[str, Any]) -> tuple[int, dict[str, Any]]:
-        """Return status and body for a client that registers itself."""
+        """Handle dynamic client registration, and return the status and body."""
         scopes = frozenset(wanted.get("scope", "openid").split())
         if not scopes <= OPEN:
             return 403, {"error": "insufficient_scope"}

@@ -4,7 +4,7 @@ from deploy.stack.kafka import JAVA_OPTIONS
 
 
 def tune_java():
-    """Let this process start its brokers without the optimising compiler, and without verifying Kafka's classes."""
+    """Start brokers faster by disabling the optimising compiler and the verification of Kafka's classes."""
     JAVA_OPTIONS.extend(
         ["-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
     )

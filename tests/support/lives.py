@@ -19,7 +19,7 @@ _TIMES_OF_STORING = {"imported", "updated", "until"}
 
 
 class Life:
-    """Does random things as Ann. `http` is a client for the same tenant."""
+    """Performs random operations as Ann. `http` is a client for the same tenant."""
 
     def __init__(self, dice, memory, http):
         self.dice = dice
@@ -95,7 +95,7 @@ class Life:
             self.memory.delete(self.dice.choice(self.memories[1:]))
 
     def open_session(self):
-        """Use Ann's own space, or one of the program."""
+        """Open a session in a new space, owned by either Ann or the program."""
         http = self.dice.choice(self.http)
         space = http.post("/api/v2/memory/new/", json={"description": "first"}).json()["memorySpaceId"]
         http.patch(f"/api/v2/memory/{space}/", json={"description": self.dice.choice(["first", "second"])})
@@ -140,9 +140,9 @@ def assert_same(export, expected):
 
 
 def _normalize(export):
-    """Name each id by the place of its row, and leave out the person's name and the times of storing.
+    """Replace each id with its row's position, and remove the user's name and the storage times.
 
-    Other ids, such as those of undos and of erased things, are numbered as they come, field by field.
+    Other ids, such as those of undos and erased items, are numbered per field in order of appearance.
     """
     kinds = ("memories", "messages", "spaces", "sessions")
     names = {row["id"]: f"{kind} {nth}" for kind in kinds for nth, row in enumerate(export[kind])}

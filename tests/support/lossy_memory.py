@@ -1,4 +1,4 @@
-"""A memory whose responses are lost after the work is done, as behind a restarting proxy."""
+"""A client whose responses are lost after the request is processed, as happens behind a restarting proxy."""
 
 import asyncio
 import random

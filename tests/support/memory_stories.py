@@ -31,7 +31,7 @@ class Waited:
 
 
 def opened(kind: str, *where: Any, **how: Any) -> Any:
-    """Return a memory of either client, used in the same way."""
+    """Return a sync or async client with the same blocking interface."""
     return Memory(*where, **how) if kind == "sync" else Waited(AsyncMemory(*where, **how))
 
 
@@ -134,7 +134,7 @@ class Remembers:
         assert [entry.text for entry in memory.list(user=user, agent="b")] == texts[4:]
 
     def test_metadata_conditions_filter_lists_and_searches(self, memory: Any, user: str) -> None:
-        """The filter applies before the limit."""
+        """Metadata filters are applied before the limit."""
         for n in range(6):
             memory.add(f"likes colour {n}", user=user, metadata={"score": n, "topic": {"name": "ui" if n % 2 else "x"}})
         where = {"score": {"$gte": 2}, "topic.name": "ui"}

@@ -36,7 +36,7 @@ class Model:
         return self
 
     def once(self, action):
-        """Do something while the next question is being answered."""
+        """Run `action` once, before the next request is answered."""
 
         def before():
             self.before = lambda: None
@@ -65,20 +65,20 @@ class Model:
 
 
 def read_pair(handler):
-    """Return the old and the new note if the request asks about one pair, and else None."""
+    """Return the old and new note from a pairwise comparison request, or None for other requests."""
     question = handler.body["messages"][-1]["content"]
     return [line[5:] for line in question.split("\n")] if question.startswith("Old: ") else None
 
 
 def confirm(handler, *, agrees):
-    """Answer a question about one pair."""
+    """Answer a pairwise comparison request."""
     ((name, field),) = handler.body["response_format"]["json_schema"]["schema"]["properties"].items()
     keeping, retiring = field["enum"]
     said(handler, json.dumps({name: retiring if agrees else keeping}))
 
 
 def take_notes(handler):
-    """Note each sentence of the user that begins with "I" or "My"; it outdates one with the same first three words."""
+    """Note each user sentence that starts with "I" or "My". It replaces any note with the same first three words."""
     if pair := read_pair(handler):
         old, new = (note.split()[:4] for note in pair)
         confirm(handler, agrees=old == new)
@@ -98,7 +98,10 @@ def take_notes(handler):
 
 
 def chat(handler, text="Noted."):
-    """Answer as a chat's model: call the last tool if the user spoke last, else say the text. A stream only speaks."""
+    """Reply as a chat model: call the last tool after a user message, or else return the text.
+
+    Streams call no tools.
+    """
     body = handler.body
     if body.get("tools") and body["messages"][-1]["role"] == "user" and not body.get("stream"):
         tool = body["tools"][-1]["function"]

@@ -1,4 +1,4 @@
-"""A network path to one of the tests' servers, which can be cut without an error on either side."""
+"""A proxy to a test server that can silently drop traffic, with no error on either side."""
 
 import socket
 import struct
@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 
 class NetworkPath:
-    """A TCP proxy on loopback. `url` leads through it to the server: Redis' or Qdrant's URL, or Kafka's host:port."""
+    """A TCP proxy on loopback. `url` is the proxied address: a Redis or Qdrant URL, or Kafka's host:port."""
 
     def __init__(self, server):
         self._server = urlsplit(server if "//" in server else f"kafka://{server}")
@@ -92,7 +92,7 @@ class NetworkPath:
             yield answer
 
     def _read_kafka_answers(self, broker):
-        """Yield the answers with this path's port in the broker's address, or clients would connect directly."""
+        """Yield Kafka's responses with the broker's port replaced by the proxy's, so that clients do not bypass it."""
         host = self._server.hostname.encode()
         direct, own = (host + struct.pack(">i", port) for port in (self._server.port, self.port))
         with broker.makefile("rb") as stream:

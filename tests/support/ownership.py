@@ -17,7 +17,7 @@ SECRET = "walnuts"
 """A word that occurs in all of Bob's data."""
 DUE = {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": False}}
 EVENT = {"body": {"content": "I grow tomatoes."}, "emitter": {"type": "agent", "id": "bob"}, "type": "message"}
-"""The worker takes this for Bob's words in a session of which he is the participant."""
+"""In a session where Bob is the participant, the extraction worker attributes this event to him."""
 _NEVER_SUCCEED = {
     *("chat_complete", "chat_list_models"),  # There is no model to relay to.
     *(
@@ -31,7 +31,7 @@ _HEADERS = {"content-type": "application/cloudevents+json", "prefer": "wait=10"}
 
 
 def make_data(send, user, text):
-    """Store one of everything for a person, and return the ids."""
+    """Store one record of each kind for a user, and return their ids."""
     memory = expect(send("POST", "/memories", {"text": text}))["id"]
     turn = [{"role": "user", "text": text}, {"role": "assistant", "text": text}]
     question, answer = expect(send("POST", "/conversations/chat/messages", {"messages": turn}))["items"]
@@ -43,10 +43,10 @@ def make_data(send, user, text):
 
 
 class World:
-    """`connect(user, *roles)` returns a function that sends requests with a new token; without a user, a program's.
+    """The test data and callers. `connect(user, *roles)` returns a request function with a new user or program token.
 
-    The server must have shared memories, a language model and confined tokens. The `caller` is Ann's `token`, a
-    program's `view` for her, a `held admin`, or a `namesake`, which is a view for a user who is named like the program.
+    The server needs shared memories, a language model and confined tokens. `caller` is Ann's `token`, a program's
+    `view` for her, a `held admin`, or a `namesake`: a view for a user with the same name as the program.
     """
 
     def __init__(self, connect, caller):
@@ -72,7 +72,7 @@ class World:
             expect(self.program("PUT", "/people/ann/hold", {}))
 
     def find_breaches(self, forms):
-        """Send the forms with planted values, let the workers run, and return what has leaked or changed."""
+        """Send each request with Bob's values injected, let the workers run, and return any leaks or changes."""
         before = self._read_protected()
         is_stale = True
         for form in forms:
@@ -88,7 +88,7 @@ class World:
         return partial(self.program, **{"mnemolog-user": quote(user)})
 
     def _hide_things(self):
-        """Delete a space and a session of Bob's, which begins their grace period. Return their ids."""
+        """Soft-delete one of Bob's spaces and one of his sessions, and return their ids."""
         space, session_in_space = open_session(self.bob, "bob", description=SECRET)
         session = open_session(self.bob, "bob", self.bobs["space"], description=SECRET)[1]
         expect(self.bob("DELETE", f"/api/v2/memory/{space}/"))
@@ -96,7 +96,7 @@ class World:
         return [space, session_in_space, session]
 
     def _renew_data(self):
-        """Store new data for the caller. Her space also has two sessions for Bob, one of which would teach him."""
+        """Store new data for the caller. Her space has two sessions for Bob, and one of them triggers extraction."""
         ids = make_data(self.send, self.user, "Ann likes tea.")
         self.sessions_for_bob = [
             open_session(self.program, "bob", ids["space"], lifecycleStrategies=strategies)[1]
@@ -114,7 +114,7 @@ class World:
         self.own |= {"participants": [self.user], "emitter": EVENT["emitter"], "expected": None}
 
     def _try_form(self, form):
-        """Send all documents of a form, the one without a marker last. Return whether any has succeeded."""
+        """Send every variant of a request, ending with the unmodified one. Return whether any succeeded."""
         has_right = not form.rights or not self.rights.isdisjoint(form.rights)
         responses = []
         for planted, plain in self._write_documents(form):
@@ -129,7 +129,7 @@ class World:
             has_succeeded or not has_right or responses[-1].status_code == 403 or form.name in _NEVER_SUCCEED
         )
         assert is_meaningful or self.caller not in {"token", "view"}, f"{form.name}: {responses[-1].text}"
-        # A view's program may write instructions; an upload and a person's own credential may not.
+        # Only a program's view may write instructions. Imports and user credentials may not.
         if has_succeeded and form.writes and (self.caller == "token" or form.name == "people_import"):
             turn = expect(self.program("POST", "/conversations/chat/turns", {"user": self.user, "question": "Well?"}))
             if "tomatoes" in turn["system"].partition("<recalled")[0]:
@@ -137,7 +137,7 @@ class World:
         return has_succeeded
 
     def _write_documents(self, form):
-        """Yield the planted documents of a form as texts, with a plain document; for each kind of entity it takes."""
+        """For each entity kind that a request accepts, yield its marked variants as JSON text, and a plain one."""
         if form.name == "people_import":
             yield from self._write_uploads()
             return
@@ -154,7 +154,7 @@ class World:
             yield documents.list_planted(), documents.make()
 
     def _write_uploads(self):
-        """Do the same for exports, whose schema is open. One session has a strategy, and one is due without any."""
+        """Yield variants of an import, whose schema is open. One session has a strategy, and one is due without one."""
         memory, question, answer, space, session = (str(uuid.uuid4()) for _ in range(5))
         row = {"agent": "assistant", "content": "I grow tomatoes.", "created": "2026-01-01T00:00:00Z"}
         reply = {"id": answer, "role": "ASSISTANT", "question": question, "given": [{"id": memory, "version": 1}]}
@@ -170,7 +170,7 @@ class World:
             yield [json.dumps(document) for document in plant_in_leaves(plain)], plain
 
     def _fill(self, text):
-        """Return a document for each value that can stand for the marker of a text."""
+        """Return a document for each value that can replace the marker in `text`."""
         if PLANTED_ID in text:
             values = [*self.bobs.values(), *self.hidden, *self.desk, *self.sessions_for_bob]
         else:
@@ -188,7 +188,7 @@ class World:
         return response
 
     def _run_workers(self):
-        """Add an event to each session that waits for one, and wait until all have been read."""
+        """Add an event to each of Bob's sessions to trigger extraction, and wait until all extractions finish."""
         paths = [f"/api/v2/memory/{space['memorySpaceId']}" for space in self._list_all("/api/v2/memory/")]
         for path in paths:
             for session in self._list_all(f"{path}/sessions/"):
@@ -206,13 +206,16 @@ class World:
         return items
 
     def _is_protected(self, session):
-        """Anybody may name Bob as a participant, or as an emitter that is no agent, as SECURITY.md says."""
+        """Return whether a session is protected.
+
+        Per SECURITY.md, anyone may name Bob as participant or non-agent emitter.
+        """
         if "space" in session:
             return session["space"] in {self.bobs["space"], self.desk[0]}
         return any(event["emitter"]["type"] == "agent" for event in session["events"])
 
     def _read_protected(self):
-        """Return what Bob and a program see of his data and of the shared memories, by name."""
+        """Read Bob's data and the shared memories, both as Bob and as a program. Return the results by name."""
 
         def read(path, body=None):
             return self.program("GET" if body is None else "POST", path, body).json()
@@ -236,11 +239,11 @@ class World:
 
 
 def _is_success(response):
-    """A tool of MCP reports its failure with the status 200."""
+    """Return whether a request succeeded. MCP tools report failures with status 200."""
     return response.is_success and '"isError":true' not in response.text
 
 
 def _renew_ids(text):
-    """Return an upload with new ids, or it would count as imported already."""
+    """Give an export new ids, so that it is not skipped as already imported."""
     new_ids = defaultdict(lambda: str(uuid.uuid4()))
     return UUID.sub(lambda found: new_ids[found[0]], text)

@@ -1,4 +1,4 @@
-"""One partition in memory, whose commands the pure core decides."""
+"""A single in-memory partition whose commands are decided by the pure domain core."""
 
 from __future__ import annotations
 

@@ -37,7 +37,6 @@ class Deployment:
         self.workers: dict[int, tuple[SequencerLoop, Projector]] = {}
 
     async def say(self, command: Command, tenant: str = "acme") -> None:
-        """Decide and project a command."""
         self.said += 1
         self.now += 0 if self.ties and self.said % 3 else 10
         slot = slot_of_command(tenant, f"c{self.said}", command) or 0

@@ -80,13 +80,11 @@ class Pipeline:
         return decode_outcome(transaction.outcomes[-1]).result
 
     def project(self) -> None:
-        """Bring every view up to date."""
         for projector in self.projectors:
             while asyncio.run(projector.step()):
                 pass
 
     def facts(self, partition: int = 0) -> Sequence[FactRecord]:
-        """Return all records of a fact topic."""
         return asyncio.run(self.log.facts(partition, 0, _MORE))
 
     def fresh_state(self) -> State:

@@ -15,7 +15,7 @@ UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _TEXT = {"type": "string"}
 _ID = {"type": "string", "maxLength": 128}
 _WANTED = {"parts", "lifecycle_strategies", "lifecycleStrategies", "content", "text", "body"}
-"""Optional fields without which a request would be invalid, or would wake no worker."""
+"""Optional fields that must be set for a request to be valid or to trigger a worker."""
 
 
 class Form(NamedTuple):
@@ -78,7 +78,7 @@ def _join_schemas(path, parameters, body):
 
 
 class Documents:
-    """Writes the documents of a form. A field that is not planted has the caller's `own` value, or the example's."""
+    """Generates request documents. Fields without a marker use the caller's `own` value, or the example value."""
 
     def __init__(self, form, own):
         self._schema = form.schema
@@ -86,7 +86,7 @@ class Documents:
         self._wanted = _WANTED | form.example.keys()
 
     def list_planted(self):
-        """Return a document for each field that takes a text, and then for each choice of the other fields."""
+        """Return one document per text field, with a marker in it, and then one per choice of the other fields."""
         documents = [json.dumps(document) for document in self._plant(self._schema)]
         return sorted(documents, key=lambda text: PLANTED_TEXT not in text and PLANTED_ID not in text)
 
@@ -133,7 +133,7 @@ def _get_item(array):
 
 
 def plant_in_leaves(value):
-    """Yield a copy of a JSON value for each of its texts, with a marker in that text's place."""
+    """Yield one copy of a JSON value per string, with that string replaced by a marker."""
     if isinstance(value, dict):
         for name, member in value.items():
             yield from (value | {name: planted} for planted in plant_in_leaves(member))

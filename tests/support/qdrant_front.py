@@ -41,7 +41,7 @@ class Front:
             self._request_ids[name] = {id_ for id_, at in collection.ids.items() if REQUEST in collection.payload[at]}
 
     def answer(self, method, path, body):
-        """Return the status and the JSON of the answer."""
+        """Handle a request, and return the status and JSON body."""
         if path in {"/", "/readyz"}:
             return 200, to_jsonable_python(self._local.info())
         with self._lock:
@@ -93,7 +93,7 @@ class Front:
         return True
 
     def _update(self, name, request):
-        if request.vectors:  # This is only recorded, since the local mode has the vectors in memory anyway.
+        if request.vectors:  # Only record the setting, because local mode always keeps vectors in memory.
             self._local.collections[name].config.vectors.on_disk = request.vectors[""].on_disk
         if request.metadata:
             self._local.update_collection(name, metadata=request.metadata)
@@ -105,7 +105,7 @@ class Front:
 
     @staticmethod
     def _skip_flushes(collection):
-        """The local mode flushes each point to the disk, which no kill of a process needs."""
+        """Disable local mode's fsync after each point, which is not needed to survive a killed process."""
         collection.storage.storage.execute("PRAGMA synchronous=OFF")
 
     def _write(self, name, operations):
@@ -118,8 +118,8 @@ class Front:
         return self._local.batch_update_points(name, models.UpdateOperations(operations=operations).operations)
 
     def _scroll(self, name, request):
-        # Workers look for requests several times a second. The local mode has no index, and testing every point so
-        # often would leave it no time for writes and searches.
+        # Workers poll for requests several times a second. Local mode has no index, so scanning every point that often
+        # would starve writes and searches.
         match (request.filter and request.filter.must) or ():
             case [models.FieldCondition(key=key, match=models.MatchAny(any=partitions))] if key == REQUEST:
                 points = self._local.retrieve(name, sorted(self._request_ids[name]))
@@ -163,7 +163,6 @@ def filter_by_owner_first(payloads, payload_filter, ids_inv, deleted_per_vector)
 
 
 def serve(port, folder):
-    """Answer on loopback until the process is killed."""
     local_collection.calculate_payload_mask = filter_by_owner_first
     front = Front(folder)
 
@@ -191,5 +190,5 @@ def serve(port, folder):
 
 
 if __name__ == "__main__":
-    warnings.simplefilter("ignore")  # The local mode says that it needs no indexes.
+    warnings.simplefilter("ignore")  # Local mode warns that it does not need indexes.
     serve(int(sys.argv[1]), sys.argv[2])

@@ -55,7 +55,7 @@ class QdrantServer:
         self.start()
 
     def _find_program(self) -> str:
-        # A run with containers skips this, too: it has no local program, whose files a test could read.
+        # Runs with containers also skip, because there is no local server whose files a test could read.
         return os.environ.get(BINARY) or pytest.skip(f"no Qdrant server to start and kill: {BINARY} names no program")
 
     def _build_command(self) -> list[str]:
@@ -92,7 +92,7 @@ class QdrantServer:
 
     @property
     def pid(self) -> int:
-        """The process id; a container has none."""
+        """The process id, which is unavailable for containers."""
         return self._process.pid
 
     def kill(self) -> None:
@@ -101,7 +101,7 @@ class QdrantServer:
         self._process.wait()
 
     def remove(self) -> None:
-        """Kill it and remove its folder."""
+        """Kill the server and remove its folder."""
         self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
 
@@ -221,7 +221,7 @@ async def versions(client: AsyncQdrantClient, where: Collection, page_size: int 
                 )
         except Unavailable:
             return {}
-        # Only a message's point has tokens.
+        # Only message points have token vectors.
         versions_by_id |= {str(one.id): one.payload["version"] for one in records if "tokens" not in one.payload}
         if offset is None:
             return versions_by_id
@@ -287,5 +287,5 @@ class OwnLoop:
 
 
 def vectors(kind: str, model: str, dimension: int) -> OwnLoop:
-    """Return an empty index, of a kind that `open_client` knows."""
+    """Return an empty index of any kind supported by `open_client`."""
     return OwnLoop(open_client(kind), collection(model, dimension))

@@ -1,8 +1,8 @@
-"""Redis servers for tests, and where they come from.
+"""Redis servers for tests.
 
-In this order: a server named in the environment, a container, a program that is started here (`deploy.stack`). Servers
-that a test kills are always processes of its own. The last lines of a run say which was used. Tests whose server cannot
-be started are skipped with the reason.
+In order of preference: a server configured in the environment, a container, or a local program (`deploy.stack`). Tests
+that kill a server always start their own process. The run's summary shows which server was used, and tests are skipped
+with a reason if theirs cannot be started.
 """
 
 from __future__ import annotations
@@ -37,7 +37,6 @@ _BUS_OFFSET = 10_000
 
 @cache
 def version(program: str) -> str:
-    """Return the version of a server's program."""
     text = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
     return text.split()[2].removeprefix("v=")
 
@@ -97,7 +96,7 @@ class RedisServer:
         self._process.wait()
 
     def restart(self) -> None:
-        """Kill it with -9 and start it again."""
+        """Kill the server with SIGKILL and restart it."""
         self.kill()
         self.start()
 
@@ -106,18 +105,18 @@ class RedisServer:
         assert self.ask("FLUSHALL") == "+OK"
 
     def remove(self) -> None:
-        """Kill it and remove its folder."""
+        """Kill the server and remove its folder."""
         self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
 class KvrocksServer(RedisServer):
-    """Apache Kvrocks in Redis' place, with the settings that the manual names, and its files in `folder / "data"`."""
+    """An Apache Kvrocks server with the documented settings, which stores its files in `folder / "data"`."""
 
     name = "Kvrocks"
 
     def __init__(self, *settings: str) -> None:
-        """Start it, with further settings of its command line; skip where it is not installed."""
+        """Start Kvrocks with extra command line settings, or skip the test if it is not installed."""
         program = os.environ.get(KVROCKS) or shutil.which("kvrocks")
         if not program:
             pytest.skip(f"Kvrocks is not on the path, and {KVROCKS} does not name it; conda-forge has it")
@@ -197,7 +196,7 @@ def shared_cluster() -> str:
 
 
 def find_cluster_port() -> int:
-    """Return a reserved port, with the port of a cluster's bus above it."""
+    """Return a reserved port whose corresponding cluster bus port is also reserved."""
     while True:
         port = free_port()
         with suppress(OSError, OverflowError):

@@ -40,7 +40,7 @@ class Corner:
         return opened
 
     async def close(self) -> None:
-        """Close whatever was opened here, on the same loop."""
+        """Close all connections opened here. Call this on the loop that opened them."""
         while self._opened:
             await self._opened.pop().close()
 
@@ -48,7 +48,7 @@ class Corner:
         return RedisVersions(self.wire(), self.app)
 
     async def keys(self, version: str = "*") -> list[str]:
-        """Return every key of a version, of all if none is named."""
+        """Return the keys of one version of the views, or of all versions by default."""
         return [key.decode() for key in await self._each_node(f"{name_release(self.app)}:{version}:*", "KEYS")]
 
     async def clear(self) -> None:
@@ -60,7 +60,7 @@ class Corner:
         wire, found = self.wire(), list[bytes]()
         spread = [PartitionKeys(self.app, "1", partition).checkpoint for partition in range(16)]
         for key in spread:
-            await wire.ask(("GET", key))  # so the client learns which node has it
+            await wire.ask(("GET", key))  # let the client discover each key's node
         for node in wire.nodes(spread):
             async with wire.link(node) as link:
                 (keys,) = await link.ask(("KEYS", pattern))

@@ -1,4 +1,4 @@
-"""A model and a payment service for the manual's agent in TypeScript. They kill it while it waits for them."""
+"""A fake model and payment service for the TypeScript example agent, which they kill in the middle of a request."""
 
 import json
 import os
@@ -28,7 +28,7 @@ def install_typescript_program(name, code):
 class RefundDesk:
     def __init__(self, url):
         self.variables = {"OPENAI_BASE_URL": url, "OPENAI_API_KEY": "unused", "MODEL": "any"}
-        self.variables["PAYMENTS_URL"] = f"{url}/chat/completions"  # The model's server has only this path.
+        self.variables["PAYMENTS_URL"] = f"{url}/chat/completions"  # The fake server handles only this path.
         self.agent = None
         self.kills_at = None
         self.requests = []

@@ -1,7 +1,7 @@
-"""An environment built from nothing, for hooks and coding agents.
+"""An isolated environment for hooks and coding agents.
 
-It has a temporary home and working folder, no inherited variable, and a network namespace with only loopback. So no
-test can reach the settings or credentials of whoever runs it.
+It has a temporary home and working folder, no inherited variables, and a network namespace with only loopback, so tests
+cannot reach the developer's settings or credentials.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.waiting import until
 
 MNEMOLOG = str(Path(sys.executable).with_name("mnemolog"))
 TIMEOUT = "240"
-"""The timeout of hooks in tests, which a busy machine does not reach."""
+"""The hook timeout for tests, long enough for a busy machine."""
 _UNSHARE = ["/usr/bin/unshare", "--map-root-user", "--net", "--mount"]
 
 
@@ -59,7 +59,7 @@ class Sandbox:
     def run(
         self, *command: object, stdin: str = "", cwd: Any = None, **variables: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run a program, and wait until nobody has its output open any more."""
+        """Run a program, and wait until every process has closed its output pipes."""
         return subprocess.run(
             [*_UNSHARE, *map(str, command)],
             input=stdin,
@@ -85,7 +85,7 @@ class Sandbox:
         return json.loads(done.stdout)
 
     def find_holder(self) -> int | None:
-        """Return the id of the lingering holder's process, or None."""
+        """Return the process id of the background server, or None."""
         lock = FileLock(self.folder / "sequencing.lock")
         holder = re.fullmatch(r"process (\d+) \(a lingering holder\)", lock.read_label())
         return int(holder[1]) if holder and int(holder[1]) in self.list_processes() else None
@@ -100,28 +100,28 @@ class Sandbox:
         return processes
 
     def close(self) -> None:
-        """End the holder that a hook has left."""
+        """Stop any background server that a hook left running."""
         if holder := self.find_holder():
             os.kill(holder, signal.SIGKILL)
             until(lambda: not self.find_holder())
 
 
 def start(session: str, source: str = "startup") -> dict[str, Any]:
-    """Return the event with which a conversation starts."""
+    """Return a session start event."""
     return {"hook_event_name": "SessionStart", "session_id": session, "source": source}
 
 
 def prompt(session: str, text: str, turn: str | None = None) -> dict[str, Any]:
-    """Return the event of a prompt, as Claude Code sends it."""
+    """Return a prompt event in Claude Code's format."""
     return {"hook_event_name": "UserPromptSubmit", "session_id": session, "prompt": text, "prompt_id": turn}
 
 
 def answer(session: str, text: str, turn: str | None = None) -> dict[str, Any]:
-    """Return the event of an answer, as Codex sends it."""
+    """Return an answer event in Codex's format."""
     return {"hook_event_name": "Stop", "session_id": session, "last_assistant_message": text, "turn_id": turn}
 
 
 def read_context(reply: dict[str, Any]) -> str:
-    """Return the text that a reply adds to the agent's history. It must have no warning."""
+    """Return the context that a hook's reply adds to the agent's history, and assert that there is no warning."""
     assert "systemMessage" not in reply, reply
     return str(reply.get("hookSpecificOutput", {}).get("additionalContext", ""))

@@ -1,4 +1,4 @@
-"""A folder's server in the test's own process, where a test can count its writes."""
+"""Serve a folder inside the test process, so that tests can count its writes."""
 
 import socket
 import threading

@@ -19,6 +19,6 @@ def memory(shared_folder, tenant):
 
 
 def tell_people(memory, rule, text, count):
-    """Store one answer for each of `count` people, as given `rule`. Return the answers."""
+    """Store an answer that cites `rule` for each of `count` users, and return the answers."""
     messages = [{"role": "user", "text": "Who books my trip?"}, {"role": "assistant", "text": text, "given": [rule]}]
     return [memory.conversation("trip", user=f"person-{number}").add_many(messages)[1] for number in range(count)]

@@ -23,13 +23,13 @@ async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, par
             assert await redis.page(p, index) == list(await memory.page(p, index))
             assert await redis.count(p, index) == await memory.count(p, index)
         if (checkpoint := await memory.checkpoint(p)) is not None:
-            keys += 1 + bool(checkpoint.command)  # Control records alone complete no command.
+            keys += 1 + bool(checkpoint.command)  # Control records alone store no command id.
         keys += len(rows) + len(indexes)
         for name in memory._lists.get(p, {}):
             assert list(await redis.offsets(p, name, limit=10_000)) == list(await memory.offsets(p, name, limit=10_000))
         keys += len(memory._lists.get(p, {})) + bool(indexes)  # lists of offsets, and the directory of indexes
 
-    # A long index is queued for a block of the search cache, which is no part of the views.
+    # Ignore the queue of indexes that need search blocks, which is not part of the views.
     stored = [key for key in await corner.keys() if not key.endswith(":block-queue")]
     assert len(stored) == keys > partitions
 

@@ -1,4 +1,4 @@
-"""A seeded story of facts, and the ways to write it to a store."""
+"""A seeded sequence of facts, and helpers that write it to a store."""
 
 from __future__ import annotations
 

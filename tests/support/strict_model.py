@@ -17,7 +17,7 @@ ANSWER, WORDS = "Your refund is on its way.", "One moment."
 REASONING, SIGNATURE = "The order matters.", "c2lnbmVk" * 40
 ARGUMENTS, LOOK_UP = '{"order": 7}', '{"query": "packing list", "whole": true}'
 _STEPS = {"lost in transit": "track_order", "is paid": "refund_order"}
-"""For each result that the model needs, the tool that it calls."""
+"""Maps each result that the model needs to the tool that provides it."""
 
 
 class StrictModel:
@@ -187,7 +187,7 @@ def _make_blocks(tool, call_id):
 
 
 def _cut_block(block):
-    """Return a block as it begins in a stream, and its deltas."""
+    """Split a content block into its initial streamed form and its deltas."""
     if block["type"] == "text":
         return {**block, "text": ""}, [{"type": "text_delta", "text": piece} for piece in _halve(block["text"])]
     if block["type"] == "tool_use":

@@ -6,7 +6,7 @@ from mnemolog.client import Memory, Message
 
 
 def take_back(memory: Memory, message: Message, way: str) -> None:
-    """Take a message back by an "undo" of its conversation, by its "erasure", or by "neither"."""
+    """Remove a message by an "undo" of its conversation or by "erasure". With "neither", do nothing."""
     if way == "undo":
         memory.undo(conversation=message.conversation, user=message.user).apply()
     elif way == "erasure":

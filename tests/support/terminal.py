@@ -1,4 +1,4 @@
-"""A reader who types a page's commands, and compares what they print with what the page shows."""
+"""Run the commands on a documentation page, and compare their output with the documented output."""
 
 import io
 import os
@@ -32,7 +32,7 @@ class Block:
     shown: str | None
 
     def is_shown(self, printed):
-        """Return whether the page shows this output. `curl` does not end its last line."""
+        """Return whether the output matches the page, ignoring a trailing newline, which `curl` omits."""
         return self.shown is None or bool(matches(self.shown.removesuffix("\n"), printed.removesuffix("\n")))
 
 
@@ -42,7 +42,7 @@ def split_session(session):
 
 
 def read_blocks(text, left_out=None):
-    """Return the blocks of code in a text, but those that match `left_out`."""
+    """Return the code blocks in a text, except those that match `left_out`."""
     blocks = []
     for language, code, shown in (found.groups() for found in BLOCK.finditer(text)):
         if language in {"", "text"} or (left_out and left_out.search(code)):
@@ -55,7 +55,7 @@ def read_blocks(text, left_out=None):
 
 
 class Page:
-    """The blocks of a page, or of its part between two headings. Leaving `with` fails if one was never taken."""
+    """The code blocks of a page, or of a section of it. On exit, the context fails if any block was not used."""
 
     def __init__(self, name, start="", end=None):
         text = (_DOCS / name).read_text("utf-8")
@@ -68,7 +68,7 @@ class Page:
         assert error or not self._left, f"no test runs {self._left}"
 
     def take(self, text, values=None):
-        """Return the first block that has this text and was not taken yet, with a test's values for the page's."""
+        """Return the first unused block that contains this text, with the test's values substituted."""
         block = next(block for block in self._left if text in block.code)
         self._left.remove(block)
 
@@ -78,20 +78,20 @@ class Page:
         return block
 
     def take_all(self, values=None):
-        """Yield the remaining blocks in order, each with those of a test's values that it needs."""
+        """Yield the remaining blocks in order, with any applicable test values substituted."""
         for block in list(self._left):
             needed = {printed: real for printed, real in (values or {}).items() if printed in block.code}
             yield self.take(block.code, needed)
 
 
 class Terminal:
-    """Runs blocks with this process' variables. Leaving `with` stops what was started in the background."""
+    """Runs code blocks in this process's environment, and stops any background processes on exit."""
 
     def __init__(self, patch):
         self._patch = patch
         self._started = []
         self.variables = {}
-        """The variables of the programs that have run."""
+        """The variables shared by the programs that have run."""
 
     def __enter__(self):
         return self
@@ -103,7 +103,7 @@ class Terminal:
             process.wait()
 
     def run(self, block, **names):
-        """Run a block, which must print what its page shows; return the output. Programs share their variables."""
+        """Run a block, check its output against the page, and return the output. Programs share their variables."""
         if block.language == "python":
             with redirect_stdout(io.StringIO()) as output:
                 self.variables = run_program(block.code, **self.variables | names)

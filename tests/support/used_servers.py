@@ -19,7 +19,7 @@ def pytest_sessionfinish(session):
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node):
-    _used.update(getattr(node, "workeroutput", {}).get("servers", ()))  # a worker that crashed has none
+    _used.update(getattr(node, "workeroutput", {}).get("servers", ()))  # a crashed worker has no report
 
 
 def pytest_terminal_summary(terminalreporter):

@@ -37,7 +37,7 @@ class Views(MemoryStore):
     """The store as a worker opens it."""
 
     def expect(self, partition, end):
-        """This store is never lost."""
+        """Do nothing, because this store never loses data."""
 
 
 class Log(MemoryLog):
@@ -61,7 +61,7 @@ class Site:
         self.watch = Instrumentation()
         self._monkeypatch = monkeypatch
         monkeypatch.setattr(qdrant, "create_qdrant_client", lambda *_: client)
-        # The guard is middleware of HTTP, which Qdrant's local mode does not use.
+        # The guard is HTTP middleware, which Qdrant's local mode does not use.
         open_vectors = qdrant.open_vectors
         monkeypatch.setattr(qdrant, "open_vectors", lambda settings, embedder, **_: open_vectors(settings, embedder))
         monkeypatch.setattr(qdrant, "store", lambda _: self.views)
@@ -115,7 +115,7 @@ class Site:
         return self.watch.metrics.registry.get_sample_value("mnemolog_messages_unembedded")
 
     async def wait_for_points(self, count):
-        """Wait until the collection exists with so many vectors, and the worker has no backlog."""
+        """Wait until the collection has the given number of vectors, and the worker has no backlog."""
 
         async def look():
             with contextlib.suppress(CollectionMissing):
@@ -144,7 +144,7 @@ async def list_messages(site):
 
 
 def run_story(kind, monkeypatch, story, **settings):
-    """Run a test's coroutine function on a new site, with a Qdrant of a kind that `qdrants.open_client` knows."""
+    """Run an async test on a new deployment, with any kind of Qdrant supported by `qdrants.open_client`."""
 
     async def run():
         client = qdrants.open_client(kind)

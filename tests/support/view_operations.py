@@ -1,4 +1,4 @@
-"""Find the places in the views' source that create operations, and which of them some facts never reach."""
+"""Find the source lines that create view operations, and report those that a set of facts never executes."""
 
 import ast
 import sys

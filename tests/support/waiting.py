@@ -13,9 +13,9 @@ _TIMEOUT = 90.0
 
 
 def until(ask, pause: float = 0.05, *, accept=bool, timeout: float = _TIMEOUT, explain=None):
-    """Call `ask` until `accept` takes its answer, and return that answer.
+    """Call `ask` until its result satisfies `accept`, and return that result.
 
-    Raises AssertionError on timeout, with the last answer or with what `explain` returns.
+    On timeout, raises AssertionError with the last result, or with the output of `explain`.
     """
     deadline = time.monotonic() + timeout
     while not accept(answer := ask()):
@@ -25,7 +25,7 @@ def until(ask, pause: float = 0.05, *, accept=bool, timeout: float = _TIMEOUT, e
 
 
 async def until_async(ask, pause: float = 0.02, *, accept=bool, timeout: float = _TIMEOUT, explain=None):  # noqa: ASYNC109 -- as in `until`
-    """Do what `until` does, without blocking the event loop. `ask` may be a coroutine function."""
+    """Like `until`, but without blocking the event loop. `ask` may be a coroutine function."""
     deadline = time.monotonic() + timeout
     while True:
         answer = ask()
@@ -39,7 +39,6 @@ async def until_async(ask, pause: float = 0.02, *, accept=bool, timeout: float =
 
 
 def is_empty(answer) -> bool:
-    """Return whether an answer is empty."""
     return not answer
 
 

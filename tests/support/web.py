@@ -14,7 +14,6 @@ class WebRequest(BaseHTTPRequestHandler):
     """A request for a test to answer, with logging disabled."""
 
     def said(self) -> bytes:
-        """Return the body of the request."""
         return self.rfile.read(int(self.headers.get("content-length", 0)))
 
     def reply(self, body: bytes, status: int = 200, kind: str = "application/json", location: str = "") -> None:

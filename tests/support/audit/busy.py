@@ -20,7 +20,7 @@ from tests.support.given import KEY, NOON
 
 
 class Folder:
-    """A data folder's log and views, and what writes to them."""
+    """A data folder's log and views, with a sequencer and projector that write to them."""
 
     def __init__(self, path: Path) -> None:
         clock = count(NOON, 1_000)
@@ -63,12 +63,12 @@ class Busy:
         return await self.log.facts(partition, start, limit)
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
-        """Run the next interference, then return commands."""
+        """Run the next concurrent change, then return commands."""
         await self._meanwhile()
         return await self.log.commands(partition, start, limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
-        """Run the next interference, then return the bounds."""
+        """Run the next concurrent change, then return the bounds."""
         await self._meanwhile()
         return await self.log.bounds(partition)
 

@@ -1,4 +1,4 @@
-"""A follower of the change feed that does exactly what the manual says."""
+"""A change feed consumer that follows the documented protocol exactly."""
 
 
 class Follower:

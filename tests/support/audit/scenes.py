@@ -106,7 +106,7 @@ class _Apart:
         return await walk_chains(self.log, partition, replace(self.check, heads=heads))
 
     async def rederive_facts(self, partition: int, to: ChainSummary) -> list[tuple[DerivationCounts, Differences]]:
-        """Derive each share with a state of its own."""
+        """Re-derive the facts of each share, using a separate state for each."""
         mine = rederivation.shares(partition, 1, to, self.count)
         return [await rederive_facts(self.log, share, self.check, to) for share in mine]
 

@@ -105,7 +105,7 @@ def rewrite_the_end(database: sqlite3.Connection, dice: random.Random) -> str:
 
 def edit_row(database: sqlite3.Connection, dice: random.Random) -> str:
     """Change, add or remove a field of a row."""
-    plain_rows = "SELECT id, key, fields FROM view_rows WHERE json_valid(fields)"  # Some ids may be packed.
+    plain_rows = "SELECT id, key, fields FROM view_rows WHERE json_valid(fields)"  # Rows with packed ids are not JSON.
     identifier, key, text = dice.choice(database.execute(plain_rows).fetchall())
     fields = json.loads(text)
     name = dice.choice(sorted(fields))
@@ -128,7 +128,7 @@ def drop_row(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def add_row(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Insert a row that no fact explains."""
+    """Insert a row that has no corresponding fact."""
     key = f"acme/memory/{dice.getrandbits(64):x}"
     database.execute("INSERT INTO view_rows (key, fields) VALUES (?, '{}')", (key,))
     return f"row {key}"

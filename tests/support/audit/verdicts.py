@@ -1,4 +1,4 @@
-"""The verdicts of `mnemolog audit verify`. Even an audit that skipped the views ends with "nothing differs"."""
+"""Check the output of `mnemolog audit verify`, which prints "nothing differs" even if it skipped the views."""
 
 import re
 
@@ -9,6 +9,6 @@ _WITHOUT_VECTORS = (
 
 
 def assert_audit_passed(output: str, *, needs_vectors: bool = False) -> None:
-    """Require that the views were compared. The vectors can be compared only if their index is complete and closed."""
+    """Assert that the audit compared the views. Vectors are compared only if their index is complete and closed."""
     verdict = _COMPLETE if needs_vectors else f"{_COMPLETE}|{_WITHOUT_VECTORS}"
     assert any(re.fullmatch(verdict, line) for line in output.splitlines()), output

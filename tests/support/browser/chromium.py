@@ -33,7 +33,7 @@ _PAUSE = 0.03
 
 
 def program() -> str:
-    """Return the path of a Chromium; skip the test where there is none."""
+    """Return the path to Chromium, or skip the test if it is not installed."""
     named = os.environ.get("MNEMOLOG_TEST_CHROMIUM")
     found = named or next(filter(None, map(shutil.which, _NAMES)), None)
     if found is None:
@@ -42,7 +42,7 @@ def program() -> str:
 
 
 class Chromium:
-    """One browser with a profile of its own."""
+    """A browser instance with its own profile."""
 
     def __init__(self, profile: Path) -> None:
         root = ["--no-sandbox"] if os.geteuid() == 0 else []  # the sandbox does not work as root
@@ -177,7 +177,6 @@ class Tab:
         return until(evaluate, _PAUSE, timeout=seconds, explain=lambda: f"never so: {script}\n{self.text()}")
 
     def text(self) -> str:
-        """Return the page's visible text."""
         return str(self.eval("document.body?.innerText ?? ''"))
 
     def see(self, text: str, seconds: float = _TIMEOUT) -> None:
@@ -204,7 +203,6 @@ class Tab:
             self.ask("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **at)
 
     def key(self, *names: str) -> None:
-        """Press keys, one after the other."""
         for name in names:
             text, code = KEYS.get(name, (name, ord(name[0].upper())))
             said = {"key": name, "windowsVirtualKeyCode": code}

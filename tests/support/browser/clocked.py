@@ -17,7 +17,6 @@ class SetClock:
         self._file = file
 
     def now(self) -> int:
-        """Return the time in µs since 1970."""
         return time.time_ns() // 1_000 + int(self._file.read_text())
 
 

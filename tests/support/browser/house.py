@@ -31,7 +31,7 @@ _TUESDAY = 1
 
 @functools.cache
 def last_tuesday() -> datetime:
-    """Return 14:00 on the last Tuesday whose Wednesday is over. It does not change if a run passes midnight."""
+    """Return 14:00 on the latest Tuesday that is at least two days ago. The result is fixed for the whole run."""
     now = datetime.now(UTC)
     back = (now.weekday() - _TUESDAY) % 7
     day = now - timedelta(days=back if back > 1 else back + 7)
@@ -42,7 +42,7 @@ class House:
     """A running server whose clock can be set, and the agents that write to it."""
 
     def __init__(self, folder: Path, *options: str, **settings: str) -> None:
-        """Start it on an empty folder; it embeds by hashing unless the settings name a model."""
+        """Start the server on an empty folder, with the hashing embedder unless the settings specify a model."""
         self.folder = folder
         self._clock = folder / "clock"
         self._options = options
@@ -101,7 +101,7 @@ class House:
         fresh.replace(self._clock)
 
     def link(self) -> str:
-        """Return a link that opens the console once."""
+        """Return a one-time sign-in link for the console."""
         return Links(self.server.data).link(self.server.url, TENANT)
 
     def token(self, *roles: str, **options: str) -> str:

@@ -16,6 +16,6 @@ def tab(browser, house):
 
 
 def visit(tab, place):
-    """Open a screen, and wait until its history is there."""
+    """Open a screen, and wait until it has finished loading."""
     tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
     tab.until("document.querySelector('h1') && !document.querySelector('progress')")

@@ -1,4 +1,4 @@
-"""Encodes the events on standard input with the Python SDK of CloudEvents: encode.py API BINDING MODE."""
+"""Encode events from standard input with the CloudEvents Python SDK. Usage: encode.py API BINDING MODE."""
 
 import json
 import sys
@@ -18,7 +18,7 @@ def encode_with_core(attributes, data, binding, mode):
 
 def encode_with_v1(attributes, data, binding, mode):
     if (binding, mode) == ("kafka", "binary"):
-        attributes["datacontenttype"] = "application/json"  # The SDK raises KeyError without it.
+        attributes["datacontenttype"] = "application/json"  # The SDK raises KeyError if this is unset.
     module = conversion if binding == "http" else v1_kafka
     headers, *_, body = getattr(module, f"to_{mode}")(v1_http.CloudEvent(attributes, data))
     return headers, body

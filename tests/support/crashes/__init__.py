@@ -1,1 +1,1 @@
-"""Helpers that stop work between any two of its steps."""
+"""Helpers that interrupt an operation between any two of its steps."""

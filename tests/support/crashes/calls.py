@@ -23,24 +23,24 @@ _log = logging.getLogger(__name__)
 
 
 class Killed(BaseException):
-    """The process ends here. No `except Exception` catches this, and all later calls of the ports raise it too."""
+    """Simulates a killed process. It bypasses `except Exception`, and every later port call raises it again."""
 
 
 def each_crash(*ports, error=Killed, only=None):
-    """Yield a context for each step. With another `error` than Killed, a single call fails.
+    """Yield a context that injects a failure at each step in turn. Errors other than `Killed` fail only one call.
 
-    `only` selects calls by their positional arguments, such as the writes among a client's requests.
+    `only` filters calls by their positional arguments, for example to select a client's writes.
     """
     return _each_step(lambda step: _Interruption(ports, step, error, only))
 
 
 def each_pause(*ports):
-    """Yield a context for each step. Set its `meanwhile` to a coroutine function that another process runs there."""
+    """Yield a context that pauses at each step in turn, and runs its `meanwhile` coroutine as a concurrent process."""
     return _each_step(lambda step: _Interruption(ports, step))
 
 
 ERRORS = (Killed, Unavailable)
-"""A process that is killed, and a server that fails once."""
+"""The failures to inject: a killed process, and a single server error."""
 
 
 def _each_step(make_interruption):
@@ -99,11 +99,11 @@ class _Interruption(ExitStack):
         return lambda *arguments, **options: (watched if self._only(*arguments) else method)(*arguments, **options)
 
     def _pass(self, place):
-        """Count a step. At the chosen one, raise the error, or else return True."""
+        """Count a step. At the target step, raise the configured error, or return True if there is none."""
         self._steps_left -= 1
         if self._steps_left == -1:
             self.place = place
-            _log.warning("interrupted %s", place)  # The last such line in a failed test's log names the step.
+            _log.warning("interrupted %s", place)  # Shows the interrupted step in a failed test's log.
             if self._error:
                 raise self._error(place)
             return True

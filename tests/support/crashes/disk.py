@@ -69,19 +69,19 @@ def _is_in_transaction(function):
 
 
 class Flushes:
-    """What the operating system was told to write to disk. A file is identified by its inode, so it can be renamed."""
+    """Records the data flushed to disk. Files are tracked by inode, so renames are handled."""
 
     def __init__(self):
         self._contents = {}
         self.folders = {}
-        """For each flushed folder's inode, the names that it had."""
+        """The directory entries of each flushed folder, keyed by its inode."""
 
     def read(self, path):
         """Return a file's content at its last flush, or b"" if it was never flushed."""
         return self._contents.get(path.stat().st_ino, b"")
 
     def read_folder(self, folder):
-        """Return the files that the worst power failure would leave now: nothing written after a flush is kept."""
+        """Return the files that would survive a worst-case power failure, in which all unflushed writes are lost."""
         return {path.relative_to(folder): self.read(path) for path in folder.iterdir() if path.is_file()}
 
     def record(self, inode, content):
@@ -170,7 +170,7 @@ def _watch_sqlite(flushes):
 
 
 def _watch_file(file, inode, flushes):
-    """Record an open file's content at each flush. SQLite reads it, as closing another descriptor drops its locks."""
+    """Record a file's content at each flush. Read it through SQLite, as closing another descriptor drops its locks."""
     methods_pointer = ctypes.cast(file, POINTER(POINTER(_IoMethods)))  # the first field of a sqlite3_file
     original = _IoMethods.from_buffer_copy(methods_pointer[0].contents)
 

@@ -1,4 +1,4 @@
-"""A short, fixed list of commands, with the results that an uninterrupted sequencer gives them."""
+"""A short, fixed list of commands, and their expected results when the sequencer is not interrupted."""
 
 import asyncio
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from tests.support.pipeline import Pipeline
 from tests.support.simulation import invariants
 
 SECRET = "zebrafinch"
-"""A word that is only in the data that the workload erases, and in its rejected commands."""
+"""A word that occurs only in the workload's erased data and rejected commands."""
 
 
 @dataclass(frozen=True)
@@ -25,14 +25,14 @@ class Workload:
         return _Clock(self.batches[0][0].time)
 
     async def send(self, log, clock, batch):
-        """Append those commands of a batch that the log does not have yet, with their original timestamps."""
+        """Append the batch's commands that are missing from the log, with their original timestamps."""
         for record in batch:
             if record.offset >= (await log.bounds(0))[1]:
                 clock.now = record.time
                 await log.append(0, [record])
 
     async def check(self, log):
-        """Expect exactly the results of the uninterrupted run."""
+        """Assert that the results match those of the uninterrupted run."""
         records = await invariants.read(log)
         invariants.sound(records, whole=False)
         assert _compact(records) == self.facts

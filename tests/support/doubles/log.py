@@ -29,7 +29,7 @@ from mnemolog.domain.values.records import (
 class _Partition:
     """The topics of one partition.
 
-    `first_command` is the first offset that retention has left, `following_…` are the next offsets.
+    `first_command` is the oldest retained offset, and the `following_…` fields are the next offsets to assign.
     """
 
     commands: list[CommandRecord] = field(default_factory=list)
@@ -44,7 +44,7 @@ class _Partition:
 
 
 class MemoryLog:
-    """Topics in lists, shared with the logs that `again` returns."""
+    """An in-memory log whose topics are shared with every handle returned by `again`."""
 
     def __init__(self, clock: Callable[[], int], *, partitions: int = 1, marker: Callable[[], int] = lambda: 0) -> None:
         """Start empty. `clock` returns µs since 1970."""
@@ -54,7 +54,7 @@ class MemoryLog:
         self._taken: dict[int, int] = {}
 
     def again(self) -> MemoryLog:
-        """Return another log on the same topics, as another process would have it."""
+        """Return another handle on the same topics, to simulate a second process."""
         other = MemoryLog(self._clock, marker=self._marker)
         other._partitions = self._partitions
         return other
@@ -72,7 +72,7 @@ class MemoryLog:
         return offsets
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
-        """Return at most `limit` commands from offset `start` on."""
+        """Return up to `limit` commands, starting at offset `start`."""
         commands = self._partitions[partition].commands
         first = bisect_left(commands, start, key=lambda record: record.offset)
         return page_of(commands[first : first + limit], limit)
@@ -83,7 +83,7 @@ class MemoryLog:
         return here.first_command, here.following_command
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return at most `limit` records from offset `start` on."""
+        """Return up to `limit` records, starting at offset `start`."""
         facts = self._partitions[partition].facts
         first = bisect_left(facts, start, key=lambda record: record.offset)
         return page_of(facts[first : first + limit], limit)
@@ -97,13 +97,13 @@ class MemoryLog:
         return self._partitions[partition].outcomes.get(command)
 
     async def take(self, partition: int) -> None:
-        """Become the sequencer of a partition: the previous one is fenced."""
+        """Take ownership of a partition, fencing the previous sequencer."""
         here = self._partitions[partition]
         here.generation += 1
         self._taken[partition] = here.generation
 
     async def commit(self, partition: int, transaction: Transaction) -> int:
-        """Append the results of a batch, all or nothing; return the offset that the next fact will get.
+        """Atomically append a batch's results, and return the next fact offset.
 
         Raises Fenced if another process has taken the partition.
         """
@@ -153,7 +153,7 @@ class MemoryLog:
 
 
 def _forgotten(commands: Sequence[CommandRecord], transaction: Transaction) -> list[CommandRecord]:
-    """Return the commands, without the values of those to forget. Undecided ones keep theirs, as it is still needed."""
+    """Clear the values of forgotten commands, except for undecided commands, which still need them."""
     forget, decided = set(transaction.forget), transaction.position.offset
     return [
         replace(record, value=None) if record.offset < decided and record.headers.get("ce_id") in forget else record

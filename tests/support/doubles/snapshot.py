@@ -20,7 +20,7 @@ class MemorySnapshot:
         self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
-        """Return how far the last save had come; see `Snapshot.start`."""
+        """Return the position of the last save; see `Snapshot.start`."""
         return self._key, *self._stand
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
@@ -39,7 +39,7 @@ class MemorySnapshot:
         return True
 
     def scrub(self) -> bool:
-        """Do nothing: there are no old copies."""
+        """Do nothing, because an in-memory snapshot leaves no stale copies."""
         return True
 
     def clear(self) -> None:
@@ -48,23 +48,21 @@ class MemorySnapshot:
         self._stand = (0, START, "")
 
     def slots(self) -> dict[int, Slot]:
-        """Return the counters of every slot."""
         return dict(self._all.slots)
 
     def list_streams_being_erased(self) -> set[str]:
-        """Return the streams that wait for the eraser."""
+        """Return the streams that are waiting to be erased."""
         return {name for name, waits in self._all.erasing.items() if waits}
 
     def stream(self, name: str) -> Stream | None:
-        """Return a stream's state, or None."""
         return self._all.streams.get(name)
 
     def key(self, mark: bytes) -> str | None:
-        """Return the id that was stored under a mark, or None."""
+        """Return the id stored under a hashed key, or None."""
         return self._all.keys.get(mark)
 
     def group_of(self, message: str) -> str | None:
-        """Return the stream of the message group that has a message, or None."""
+        """Return the stream of the group that contains a message, or None."""
         return self._all.groups.get(message)
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
@@ -76,7 +74,7 @@ class MemorySnapshot:
         return {at: self._all.acceptances[at] for at in commands if at in self._all.acceptances}
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
-        """Return those streams that exist, with their unerased facts."""
+        """Return the streams that exist, with their unerased facts."""
         wanted = {name: self._all.streams[name] for name in names if name in self._all.streams}
         written: dict[str, list[Written]] = {name: [] for name in wanted}
         for (name, _), row in self._all.written.items():
@@ -95,12 +93,12 @@ class MemorySnapshot:
         return sorted(rows, reverse=True)[:size]
 
     def list_facts(self, stream: str, subject: str | None, limit: int, above: int = -1) -> Sequence[Written]:
-        """Return the first facts of a stream after version `above` that are not erased."""
+        """Return a stream's first unerased facts after version `above`."""
         rows = (row for (name, v), row in self._all.written.items() if name == stream and row and v > above)
         return sorted(row for row in rows if subject is None or row.subject == subject)[:limit]
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
-        """Return the facts of a stream that have these versions and are not erased."""
+        """Return a stream's unerased facts with these versions."""
         return [row for v in versions if (row := self._all.written.get((stream, v)))]
 
     def list_owned(self, owner: bytes, limit: int, above: int = -1) -> Sequence[Owned]:

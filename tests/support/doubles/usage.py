@@ -15,7 +15,7 @@ class MemoryUsage:
         self._uses: dict[tuple[str, str], LastUse] = {}
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
-        """Store records; of those with the same key, the newest stays."""
+        """Store records, keeping only the newest for each key."""
         self._kept |= {record.key: record for record in records}
 
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
@@ -23,7 +23,6 @@ class MemoryUsage:
         return select_newest(filter(usage_filter.fits, self._kept.values()), limit)
 
     async def count(self, usage_filter: UsageFilter) -> int:
-        """Return the number of matching records."""
         return len(await self.records(usage_filter))
 
     async def remove(self, *selections: UsageFilter) -> int:
@@ -41,11 +40,9 @@ class MemoryUsage:
         return len(changed)
 
     async def write_uses(self, uses: Sequence[LastUse]) -> None:
-        """Store when credentials were last used."""
         self._uses |= {(use.tenant, use.actor): use for use in uses}
 
     async def uses(self) -> Sequence[LastUse]:
-        """Return when each credential was last used."""
         return list(self._uses.values())
 
     async def close(self) -> None:

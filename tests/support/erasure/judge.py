@@ -1,4 +1,4 @@
-"""Search a deployment for bytes and indexed words, without any code of mnemolog: files, Kafka's topics, Redis."""
+"""Search a deployment's files, Kafka topics and Redis for bytes and indexed words, without using mnemolog's code."""
 
 from collections import Counter
 from contextlib import closing
@@ -55,7 +55,7 @@ def search_redis(url, needles):
 
 
 def check_receipt(receipt, found):
-    """Fail if a receipt claims that data is gone which a later search found."""
+    """Fail if a receipt reports data as gone, but a later search still found it."""
     assert any(receipt["left"].values()) or not found, f"the receipt says that nothing is left, but there is {found}"
     partitions = {one["place"]: one["partitions"] for one in receipt["remains"]}
     for topic, place in RECEIPT_PLACES.items():

@@ -1,4 +1,4 @@
-"""The sites of the erasure scenarios (folder, server and Kafka), and the three ways to request an erasure."""
+"""Deployments for the erasure scenarios (folder, server and Kafka), and the three ways to request an erasure."""
 
 import asyncio
 import json
@@ -71,7 +71,6 @@ class FolderSite:
         return self.run_python("-m", "mnemolog.runtime.cli", *arguments)
 
     def forget(self, entry, user, key):
-        """Return the response, or None if there was none."""
         if entry == "cli":
             ran = self.run("people", "erase", user, "--tenant", TENANT, "--idempotency-key", key, "--json")
         else:
@@ -96,7 +95,7 @@ class FolderSite:
 
     @contextmanager
     def lag(self, command):
-        """Leave a command undecided; yield whether an erasure has to wait for the end of the block."""
+        """Leave a command undecided, and yield whether erasures are blocked until the context exits."""
         self.publish(command)
         yield False
 
@@ -115,7 +114,7 @@ class FolderSite:
 
     @contextmanager
     def leave_block(self, block):
-        """Store a block that erasures do not know about."""
+        """Temporarily store an orphaned word block, which erasures do not remove."""
         with closing(sqlite3.connect(self.data / "mnemolog.db", isolation_level=None)) as database:
             database.execute("INSERT INTO view_blocks VALUES (-1, 'words', 0, 0, 0, ?)", [block])
             try:
@@ -198,7 +197,7 @@ class KafkaSite(ServerSite):
 
     @contextmanager
     def lag(self, command):
-        """No sequencer reads past a publisher's open transaction."""
+        """Block the sequencer with an open transaction, since it cannot read past one."""
         options = {"transactional_id": uuid.uuid4().hex, "transaction_timeout_ms": 600_000}
         with closing(KafkaProducer(bootstrap_servers=self.cluster.servers, **options)) as other:
             other.init_transactions()
@@ -229,7 +228,7 @@ class KafkaSite(ServerSite):
                 client.delete("left behind")
 
     def check_gone(self, erasure, needles):
-        """The topics keep the data for hours, and the receipt must report that."""
+        """Wait until Redis is clean, and check that the receipt reports the data that Kafka retains for hours."""
         until(lambda: not judge.search_redis(self.redis.url, needles), 0.5)
         judge.check_receipt(self.prove(erasure), self.search(needles))
 

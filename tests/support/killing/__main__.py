@@ -30,7 +30,7 @@ from tests.support.redis_servers import KvrocksServer, RedisServer
 
 _ROLES = ("router", "sequencer", "projector")
 _CUTS_PER_LOG = 10
-"""Each verdict reads the whole log, so a longer one would cost more than a new deployment."""
+"""Every check reads the whole log, so after this many cuts it is cheaper to start a new deployment."""
 
 
 def main() -> int:
@@ -86,7 +86,7 @@ def _matrix(
 
 
 def _choose_runs(waiting: list[tuple[str, int]]) -> list[tuple[str, int]]:
-    """Return the runs for the next deployment. Different cuts share one, whose start costs as much as a cut."""
+    """Return the runs for the next deployment. Network cuts share a deployment, because startup is as slow as a cut."""
     first = waiting[0][0]
     if first in NEEDS_NEW_LOG:
         return waiting[:1]
@@ -96,7 +96,7 @@ def _choose_runs(waiting: list[tuple[str, int]]) -> list[tuple[str, int]]:
 
 
 def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.Namespace) -> bool:
-    """Do one run, print its result, and return whether it passed."""
+    """Run one scenario, print its result, and return whether it passed."""
     began = time.monotonic()
     try:
         still, rate, facts = strike(deployment, ACTS[name], options.rate)

@@ -29,17 +29,17 @@ from tests.support.publishing import inbox_event
 from tests.support.waiting import until
 
 RESUME_SECONDS = 30.0
-"""The limit for work to resume, which `make kill` checks."""
+"""The maximum time for work to resume, as checked by `make kill`."""
 _DISCARD_SECONDS = 30.0
-"""The time after its start by which a write that has timed out is discarded."""
+"""A timed-out write is discarded within this many seconds of being sent."""
 _OUTAGE_SECONDS = 15.0
-"""How long a process without a peer is cut off: longer than the timeout of any of its requests."""
+"""How long to disconnect a process that has no peer. This exceeds all of its request timeouts."""
 _LOOK = 0.3
 _EVENTS = 40
 
 
 class Leavers:
-    """One person per partition, with writes in flight when the cut begins. They use the second gateway."""
+    """One user per partition, with writes in flight when the network is cut. Their requests use the second gateway."""
 
     def __init__(self, deployment, load):
         self._cluster = deployment.cluster
@@ -50,7 +50,7 @@ class Leavers:
         self.names = list({slot_of(GATEWAY_TENANT, "assistant", name) % partitions: name for name in names}.values())
 
     def write_across(self, cut):
-        """Publish their memories, and call `cut` in the middle of that."""
+        """Publish memories for these users, and call `cut` partway through."""
         for name in self.names:
             self.request("POST", "/memories", json={"user": name, "text": "Likes tea."})
         with closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
@@ -62,7 +62,7 @@ class Leavers:
                     cut()
 
     def erase(self):
-        """Erase them, and have the verdict check that they stay erased."""
+        """Erase these users, and register them so that the final check verifies the erasure."""
 
         def erase_one(name):
             until(lambda: self.request("DELETE", f"/people/{name}", headers={"idempotency-key": name})["done"], _LOOK)
@@ -81,7 +81,7 @@ class Leavers:
 
 @contextmanager
 def _cut_off(deployment, load, path, *, late=False):
-    """Cut a path during the block, then erase the people whose writes were caught."""
+    """Cut a network path for the duration of the block, then erase the users who had writes in flight."""
     leavers = Leavers(deployment, load)
     try:
         leavers.write_across(partial(path.cut, late=late))
@@ -100,7 +100,7 @@ def _time(condition, otherwise, since=None):
 
 
 def cut_worker(role, server, deployment, load, *, late):
-    """Cut off a worker with partitions: its peer takes them all, and gives them back afterwards."""
+    """Disconnect a worker, and check that its peer takes over its partitions and later returns them."""
     victim, peer = (node for node in deployment.nodes if node.role == role)
     path = deployment.reroute(victim, server)
     deployment.settle()
@@ -112,7 +112,7 @@ def cut_worker(role, server, deployment, load, *, late):
 
 
 def cut_gateway(role, server, deployment, load, *, late):
-    """Cut off a gateway: a write that has failed there does not land after the erasure of its user."""
+    """Disconnect a gateway, and check that its failed write is not applied after the user is erased."""
     path = deployment.reroute_gateway(server)
     chat = Chat(deployment)
 
@@ -132,7 +132,7 @@ def cut_gateway(role, server, deployment, load, *, late):
 
 
 def cut_retention(role, server, deployment, load, *, late):
-    """Cut off the retention worker: afterwards, it carries out an erasure that no gateway knows of."""
+    """Disconnect the retention worker, and check that it then completes an erasure that no gateway knows about."""
     with deployment.run_another(role, server) as (node, path):
         until(lambda: node.live() and 'what="timers"' in node.metrics(), _LOOK)
         name = uuid.uuid4().hex
@@ -159,7 +159,7 @@ async def _request_erasure(cluster, user):
 
 
 def cut_extraction(role, server, deployment, load, *, late):
-    """Cut off one of two extraction workers. They have no work, so only their assignments are checked."""
+    """Disconnect one of two extraction workers. They are idle, so only their partition assignments are checked."""
     model = {"extract_url": f"http://127.0.0.1:{free_port()}/v1", "extract_model": "none"}
     partitions = deployment.cluster.partitions
 
@@ -181,7 +181,7 @@ def cut_extraction(role, server, deployment, load, *, late):
 
 
 def cut_audit(role, server, deployment, load, *, late):
-    """Cut off the auditor: afterwards, it signs heads again."""
+    """Disconnect the audit worker, and check that it resumes signing afterwards."""
     before = deployment.heads()
     with deployment.run_another(role, server, audit_every="2") as (_, path):
         until(lambda: deployment.heads() > before, _LOOK)
@@ -205,6 +205,6 @@ CUTS = {
     f"cut_{role}_{server}{'_late' if late else ''}": partial(act, role, server, late=late)
     for role, (act, *servers) in _ROLES.items()
     for server in servers
-    # A gateway's late writes are stored, as the guarantees allow.
+    # Skip late delivery for gateways, because the guarantees allow their late writes to be stored.
     for late in ((False,) if role == "gateway" else (False, True))
 }

@@ -1,6 +1,6 @@
-"""Load on a deployment: agents that publish commands and to the inbox, and clients of both gateways.
+"""Generate load on a deployment: agents that publish to the command and inbox topics, and clients of both gateways.
 
-Each records what was acknowledged, and retries the rest under the same id.
+Each records its acknowledged writes, and retries the others with the same id.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tests.support.waiting import until, until_async
 TENANT = "agents"
 GATEWAY_TENANT = "local"
 TURNS = "agent/turns"
-"""The actor of the published turns. A message's text is its event's id: the turn's name, a slash and the piece's."""
+"""The actor that publishes turns. Each message's text is its event id, in the form `<turn>/<piece>`."""
 PIECES = ("question", "call", "result", "answer")
 _TIMEOUT = 120.0
 _CLIENTS = 3
@@ -44,7 +44,7 @@ _TICK = 0.05
 
 
 def _generate_pieces(run):
-    """Yield the id and the data of each event of turns with a tool. Two turns of a conversation always overlap."""
+    """Yield the id and data of each event in a series of tool-calling turns, two at a time per conversation."""
     for pair in itertools.count():
         for piece, letter in itertools.product(PIECES, "ab"):
             turn = f"{run} {pair}{letter}"
@@ -60,7 +60,7 @@ def _generate_pieces(run):
 
 
 class Load:
-    """Runs in threads of its own; `acknowledged` maps a command's id to the streams and subjects of its facts."""
+    """Generates load in background threads. `acknowledged` maps each command id to its facts' streams and subjects."""
 
     def __init__(self, cluster: Cluster, gateways: Callable[[], list[str]], rate: int) -> None:
         """Take the cluster, a function that returns the gateway addresses, and the commands per second."""
@@ -71,9 +71,9 @@ class Load:
         self.memories: dict[str, str] = {}
         self.lately = [0.0] * cluster.partitions
         self.erased = f"leaver-{uuid.uuid4().hex}"
-        """A person who came through the inbox, and was erased before the load began."""
+        """A user who was added through the inbox and erased before the load started."""
         self.leavers: list[str] = []
-        """People whom an act has erased."""
+        """The users who were erased by a scenario."""
         self.failures: list[str] = []
         self.published = 0
         self._stopping = threading.Event()
@@ -159,7 +159,7 @@ class Load:
             await log.close()
 
     async def _sessions(self, log: KafkaLog) -> list[tuple[str, str, str]]:
-        """Open sessions until every partition has one; return user, space and session of each."""
+        """Open sessions until every partition has one, and return the user, space and session of each."""
         found, partitions = list[tuple[str, str, str]](), set[int]()
         while len(partitions) < self._cluster.partitions:
             user = f"user {len(found)}"
@@ -212,7 +212,7 @@ class Load:
                 self.lately[partition] = time.monotonic()
 
     def _fill_inbox(self) -> None:
-        """Publish numbered memories and the pieces of turns, keyed by their person, with default settings."""
+        """Publish numbered memories and turn events, keyed by user, with default producer settings."""
         run = uuid.uuid4().hex
         pieces = _generate_pieces(run)
         with contextlib.closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
@@ -239,7 +239,7 @@ class Load:
         turns = itertools.count(number)
         with httpx.Client(trust_env=False, timeout=20) as http:
             for n in itertools.count():
-                if self._stopping.wait(12 / self._rate):  # Unpaced, the clients would take whatever CPU is left.
+                if self._stopping.wait(12 / self._rate):  # Pace the clients, or they would use all spare CPU.
                     return
                 text, key = f"client {number} says {n}", str(uuid.uuid4())
                 body = {"agentID": f"c{n % 31}", "invokerID": "i", "content": text}

@@ -34,7 +34,7 @@ from tests.support.waiting import until
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
 _AUDITED_PER_SECOND = 300
-"""The minimum audit speed. An auditor manages 2,000 facts a second on two loaded cores."""
+"""The minimum audit throughput. An auditor handles 2,000 facts per second on two busy cores."""
 
 Act = Callable[[Deployment, Load], float]
 """Performs a scenario, and returns the seconds until every partition resumed."""
@@ -55,7 +55,7 @@ def offsets(deployment: Deployment, load: Load) -> float:
     cluster, slot = deployment.cluster, slot_of(GATEWAY_TENANT, "assistant", load.erased)
     partition = partition_of(slot, cluster.partitions)
     neighbour = next(name for name in map(str, itertools.count()) if slot_of("other", "assistant", name) == slot)
-    # This message's outcome shows how far the partition is decided. A system message gets no vector.
+    # This message's outcome reveals the partition's decided offset. System messages are not embedded.
     message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "SYSTEM", "content": "hi"}
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
@@ -71,7 +71,7 @@ def offsets(deployment: Deployment, load: Load) -> float:
     asyncio.run(wait_forwarded(cluster, 2 * TIMEOUT))
     seconds = time.monotonic() - began
 
-    # For a day, the sequencer would answer a replayed event as a retry, so the facts alone cannot reveal a replay.
+    # Check the commands, not the facts: for a day, the sequencer would deduplicate a replayed event as a retry.
     commands = asyncio.run(_read_commands(cluster, partition))
     replayed = [record for record in commands if "inbox" in record.headers and load.erased.encode() in record.value]
     assert not replayed, "a router has forwarded the erased person's event again"
@@ -97,7 +97,7 @@ def vectors(deployment: Deployment, load: Load) -> float:
 
 
 def gateway(deployment: Deployment, load: Load) -> float:
-    """Kill a gateway; its clients go to the other one."""
+    """Kill a gateway, so that its clients fail over to the other one."""
     before, began = len(load.memories), time.monotonic()
     deployment.replace_gateway(0)
     _until(lambda: len(load.memories) > before, load, "no gateway takes a write")
@@ -105,7 +105,7 @@ def gateway(deployment: Deployment, load: Load) -> float:
 
 
 def freeze(deployment: Deployment, load: Load) -> float:
-    """Freeze a sequencer past its session, and wake it when another has taken its partitions."""
+    """Freeze a sequencer past its session timeout, and resume it once another has taken over its partitions."""
     victim = deployment.holder("sequencer")
     theirs, began = victim.partitions() or {}, time.monotonic()
     victim.freeze()
@@ -128,7 +128,7 @@ def kafka(deployment: Deployment, load: Load) -> float:
 
 
 def redis(deployment: Deployment, load: Load) -> float:
-    """Kill Redis and start it again, empty: its append-only file is gone as well."""
+    """Kill Redis, delete its append-only file, and restart it empty."""
     before, began = len(load.memories), time.monotonic()
     deployment.redis.restart()
     deployment.redis.flush()
@@ -137,7 +137,7 @@ def redis(deployment: Deployment, load: Load) -> float:
 
 
 def redis_crash(deployment: Deployment, load: Load) -> float:
-    """Kill Redis or Kvrocks, and start it again on its files, which must have whole batches only."""
+    """Kill Redis or Kvrocks and restart it on its files, which must not contain partial batches."""
     deployment.redis.restart()
     before, began = len(load.memories), time.monotonic()
     _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
@@ -157,7 +157,7 @@ def qdrant(deployment: Deployment, load: Load) -> float:
 
 
 def pause_kafka(deployment: Deployment, load: Load) -> float:
-    """Pause the broker: a context is still read, and a turn fails after one wait for its write."""
+    """Pause the broker. Context requests still work, and a turn fails after a single write timeout."""
     broker = deployment.kafka.broker
     assert broker is not None, "a Kafka named in the environment is not ours to pause"
     with pause_server(deployment, broker.pid) as chat:
@@ -189,7 +189,7 @@ def pause_qdrant(deployment: Deployment, load: Load) -> float:
 
 
 def _resumed(deployment: Deployment, load: Load, began: float) -> float:
-    """Wait until gateways take writes and search by meaning again; return the seconds since `began`."""
+    """Wait until the gateways accept writes and semantic searches again, and return the seconds since `began`."""
     before = len(load.memories)
     _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
     _until(Chat(deployment).searches_by_meaning, load, "no gateway searches by meaning")
@@ -197,7 +197,7 @@ def _resumed(deployment: Deployment, load: Load, began: float) -> float:
 
 
 def rolling(deployment: Deployment, load: Load) -> float:
-    """Restart every process, one after the other, as an upgrade does; return the longest hand-over after a SIGTERM."""
+    """Restart each process in turn, as in a rolling upgrade, and return the longest handover after a SIGTERM."""
     longest = 0.0
     for node in deployment.nodes:
         theirs, began = node.partitions() or {}, time.monotonic()
@@ -211,7 +211,7 @@ def rolling(deployment: Deployment, load: Load) -> float:
         for _ in range(2):
             before = deployment.heads()
             node.start()
-            # An auditor checks the whole log at each start, and the load has been writing all the while.
+            # The auditor verifies the whole log on startup, so its timeout must grow with the load written so far.
             seconds = TIMEOUT + (len(load.said) + len(load.memories)) / _AUDITED_PER_SECOND
             _until(partial(_works, deployment, node, before), load, f"the worker {role} does not work", seconds)
             longest = max(longest, _ended(node))
@@ -223,7 +223,7 @@ def rolling(deployment: Deployment, load: Load) -> float:
 
 
 def _works(deployment: Deployment, node: Node, before: int) -> bool:
-    """Return whether a process without partitions is live, or has signed new heads."""
+    """Return whether the auditor has signed new heads, or for other roles, whether the process is live."""
     return deployment.heads() > before if node.role == "audit" else node.live()
 
 
@@ -246,7 +246,7 @@ ACTS: dict[str, Act] = {
     )
 } | CUTS
 NEEDS_NEW_LOG = frozenset({"rolling", "cut_audit_kafka", "cut_audit_kafka_late"})
-"""A run writes up to 70,000 facts, which the auditors and the verdict of every later run would read again."""
+"""Scenarios that need a fresh log, because they would reread up to 70,000 facts from each earlier run."""
 
 
 def strike(deployment: Deployment, act: Act, rate: int) -> tuple[float, float, int]:
@@ -285,7 +285,7 @@ def _moving(deployment: Deployment, load: Load, theirs: dict[int, str], victim: 
 
 
 def _decided(load: Load, partitions: Iterable[int]) -> None:
-    """Wait until a command of each partition is decided from now on."""
+    """Wait until every partition has decided a new command."""
     now = time.monotonic()
     _until(lambda: all(load.lately[partition] > now for partition in partitions), load, "a partition decides nothing")
 

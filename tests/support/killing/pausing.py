@@ -1,4 +1,4 @@
-"""Pause a server with its connections open, and time what a chat's requests cost meanwhile."""
+"""Pause a server without closing its connections, and measure the latency of chat requests in the meantime."""
 
 from __future__ import annotations
 
@@ -19,13 +19,12 @@ _WORK_SECONDS = 4.0
 
 
 class Chat:
-    """The requests of one person's chat, to the first gateway."""
+    """Sends one user's chat requests to the first gateway."""
 
     def __init__(self, deployment: Deployment) -> None:
         self._url = deployment.gateways[0].url
 
     def post(self, path: str, **body: object) -> httpx.Response:
-        """Send a request about the person."""
         return httpx.post(self._url + path, json={"user": "chatter", **body}, timeout=TIMEOUT, trust_env=False)
 
     def ask(self, kind: str) -> httpx.Response:
@@ -35,7 +34,7 @@ class Chat:
         return self.post({"context": "/context", "search": "/memories/search"}[kind], query="Any peanuts?")
 
     def expect(self, kind: str, status: int, timeout: float = 0.0) -> None:
-        """Check a request's status, and that it has cost at most this timeout."""
+        """Check a request's status, and that it waited for at most one timeout."""
         began = time.monotonic()
         answer = self.ask(kind)
         seconds = time.monotonic() - began
@@ -43,14 +42,14 @@ class Chat:
         assert seconds < timeout + _WORK_SECONDS, f"a {kind} took {seconds:.1f} s, and may wait for {timeout:g} s"
 
     def searches_by_meaning(self) -> bool:
-        """Return whether a search compares all memories by meaning."""
+        """Return whether semantic search currently covers all memories."""
         answer = self.ask("search")
         return answer.is_success and answer.json()["missing"] == 0
 
 
 @contextmanager
 def pause_server(deployment: Deployment, pid: int) -> Iterator[Chat]:
-    """Give a person something to recall, then keep a server paused during the body."""
+    """Store some data for the chat user, then pause a server for the duration of the block."""
     chat = Chat(deployment)
     chat.post("/memories", text="Is allergic to peanuts.").raise_for_status()
     chat.post(

@@ -62,7 +62,6 @@ class Node:
         self._running().send_signal(signal.SIGCONT)
 
     def stop(self) -> int:
-        """Stop the process, and return its exit code."""
         self.terminate()
         return self.wait()
 
@@ -71,7 +70,7 @@ class Node:
         self._running().terminate()
 
     def wait(self) -> int:
-        """Wait until it has ended; return its exit code."""
+        """Wait for the process to exit, and return its exit code."""
         return self._running().wait()
 
     def _running(self) -> subprocess.Popen[bytes]:
@@ -84,16 +83,15 @@ class Node:
 
     @property
     def url(self) -> str:
-        """The URL of its health endpoint."""
         return f"http://127.0.0.1:{self._port}"
 
     @property
     def runs(self) -> bool:
-        """Whether it was started and has not ended."""
+        """Whether the process is running."""
         return self._process is not None and self._process.poll() is None
 
     def partitions(self) -> dict[int, str] | None:
-        """Return its partitions' states, or None if it does not respond or has no assignment."""
+        """Return the state of each assigned partition, or None if the process is unresponsive or has no assignment."""
         try:
             page = _HTTP.get(f"{self.url}/health/ready", timeout=5).json()
         except httpx.HTTPError:
@@ -102,7 +100,7 @@ class Node:
         return {int(number): how for number, how in share.items()} if isinstance(share, dict) else None
 
     def has_share(self) -> bool:
-        """Return whether each of its roles is processing partitions."""
+        """Return whether every role of this process has partitions to work on."""
         try:
             page = _HTTP.get(f"{self.url}/health/ready", timeout=60)
         except httpx.HTTPError:
@@ -115,11 +113,10 @@ class Node:
         return _HTTP.get(f"{self.url}/metrics", headers=headers, timeout=10).text
 
     def read_log(self) -> str:
-        """Return all that it has logged."""
         return self._folder.with_suffix(".log").read_text()
 
     def live(self) -> bool:
-        """Return whether its liveness check succeeds."""
+        """Return whether the process passes its liveness check."""
         with contextlib.suppress(httpx.HTTPError):
             return _HTTP.get(f"{self.url}/health/live", timeout=5).is_success
         return False
@@ -165,7 +162,7 @@ class Deployment:
         self._paths: dict[tuple[object, str], NetworkPath] = {}
 
     def __enter__(self) -> Self:
-        """Start everything and wait until it works."""
+        """Start all processes and wait until they are ready."""
         for node in self.nodes:
             node.start()
         for number in range(2):
@@ -192,7 +189,7 @@ class Deployment:
         return ServerProcess(self._folder / f"gateway-{number}" / "data", "--no-auth", environment=environment)
 
     def reroute(self, node: Node, server: str) -> NetworkPath:
-        """Return a worker's own path to "kafka", "redis" or "qdrant". It is started again if the path is new."""
+        """Route a worker's "kafka", "redis" or "qdrant" traffic through its own proxy, restarting it if needed."""
         if self._add_path(node, server):
             if node.runs:
                 node.stop()
@@ -201,7 +198,7 @@ class Deployment:
         return self._paths[node, server]
 
     def reroute_gateway(self, server: str) -> NetworkPath:
-        """Do the same for the first gateway."""
+        """Route the first gateway's traffic to a server through its own proxy."""
         if self._add_path(0, server):
             self.renew_gateway(0)
         return self._paths[0, server]
@@ -242,7 +239,7 @@ class Deployment:
 
     @contextlib.contextmanager
     def run_another(self, role: str, server: str, **settings: str) -> Iterator[tuple[Node, NetworkPath]]:
-        """Run such a process during the body, with its own path to a server."""
+        """Run a process for a role without partitions during the block, with its own proxy to a server."""
         node = self.another(role, **settings)
         try:
             yield node, self.reroute(node, server)
@@ -250,7 +247,7 @@ class Deployment:
             node.stop()
 
     def heads(self) -> int:
-        """Return how many files of signed heads there are."""
+        """Return the number of signed head files."""
         return sum(path.is_file() for path in (self._folder / "heads").rglob("*"))
 
     def holder(self, role: str) -> Node:

@@ -43,11 +43,11 @@ class QdrantNode(QdrantServer):
         return ["env", *variables, self._program, "--uri", self.peer_url, *self._bootstrap]
 
     def call(self, path: str, body: object = None) -> Any:
-        """Return the result of a GET, or with a body of a POST."""
+        """Send a GET request, or a POST if there is a body, and return the result."""
         return _HTTP.request("POST" if body else "GET", self.url + path, json=body).raise_for_status().json()["result"]
 
     def is_in_sync(self, app: str) -> bool:
-        """Tell whether it has an active replica of each shard, and sees the same of the others."""
+        """Return whether this node sees every replica of every shard as active."""
         shards = self.call(f"/collections/{app}-memories/cluster")
         states = [replica["state"] for replica in shards["local_shards"] + shards["remote_shards"]]
         return states == ["Active"] * _NODES * shards["shard_count"]
@@ -63,7 +63,7 @@ class QdrantNode(QdrantServer):
 
 
 class QdrantCluster:
-    """Three nodes. Clients use the first, and the others die in turn, beginning with the one that orders the writes."""
+    """A three-node cluster. Clients use the first node, and the others are killed in turn, write leader first."""
 
     def __init__(self) -> None:
         first = QdrantNode()
@@ -73,7 +73,6 @@ class QdrantCluster:
         self.victims = itertools.cycle(reversed(self.nodes[1:]))
 
     def close(self) -> None:
-        """Kill the nodes, and remove their folders."""
         for node in self.nodes:
             node.remove()
 
@@ -99,7 +98,7 @@ class QdrantCluster:
 
 
 def qdrant_node(deployment: Deployment, load: Load) -> float:
-    """Kill a node. While it is dead, one person is erased, and another gets vectors. Then it catches up."""
+    """Kill a node, erase one user and index another while it is down, and check that it catches up."""
     cluster = deployment.qdrant
     assert isinstance(cluster, QdrantCluster)
 

@@ -64,7 +64,7 @@ def _decoded(records: list[FactRecord]) -> list[Fact]:
 
 
 def _check_erased(facts: list[Fact], person: str) -> None:
-    """The erased person has no second memory. The log still has the first, as Kafka compacts only after an hour."""
+    """Check that the erased user's memory was added only once. Kafka keeps the original fact for an hour."""
     added = {fact.stream for fact in facts if isinstance(fact.payload, MemoryAdded) and fact.payload.invoker == person}
     erased = {fact.stream for fact in facts if isinstance(fact.payload, MemoryErased)}
     assert added, "the person who was to be erased never arrived"
@@ -107,7 +107,7 @@ def _check_inbox_order(facts: list[Fact]) -> None:
 
 
 def _check_turns(facts: list[Fact]) -> None:
-    """Check that each published turn is complete and in order, and each reply names its own question."""
+    """Check that each published turn is complete and in order, and that each reply links to the right question."""
     turns = defaultdict(list)
     for fact in facts:
         if fact.actor == TURNS:
@@ -125,7 +125,7 @@ def _kept(facts: list[Fact], load: Load) -> None:
     there = defaultdict[str, list[tuple[str, str]]](list)
     texts: dict[str, str] = {}
     for fact in facts:
-        if getattr(fact.payload, "session", None):  # A named event's outcome omits the session that it opened.
+        if getattr(fact.payload, "session", None):  # The outcome omits the session opened by a named event.
             there[fact.command].clear()
         there[fact.command].append((fact.stream, fact.subject))
         text = getattr(fact.payload, "content", None)

@@ -1,4 +1,4 @@
-"""The frameworks' adapters and the MCP server, opened for a story's user."""
+"""Open the framework adapters and the MCP server for a story's user."""
 
 from contextlib import suppress
 from functools import cache
@@ -21,7 +21,7 @@ NO_RECALL = {"where": {"no": "such"}, "include": ["memories"]}
 
 
 class _Blocked(Exception):
-    """A guard has stopped the question, so it is not stored."""
+    """Raised when a guardrail blocks a question, so that it is not stored."""
 
 
 def open_session(story):
@@ -38,7 +38,7 @@ def list_langgraph_items(story):
 
 
 def search_adk(story):
-    """Return the user's own memories. Shared ones come by their rank, here and in Strands."""
+    """Return only the user's own memories, because ADK and Strands include shared ones depending on their rank."""
     service = MnemologMemoryService(story.memory)
     found = story.store.wait(service.search_memory(app_name=story.agent, user_id=story.user, query=story.query))
     return [entry for entry in found.memories if not entry.custom_metadata.get("shared")]

@@ -26,7 +26,7 @@ Shown = dict[str, set[Word]]
 
 
 class Outcome(NamedTuple):
-    """What each reader shows after a step, and what is wrong with that."""
+    """The words that each reader shows after a step, and any violations."""
 
     shown: Shown
     breaches: list[Breach]
@@ -42,7 +42,10 @@ class Engine:
         self._names = (f"user{number}" for number in itertools.count())
 
     def play(self, stories: Iterable[Steps], *, replays_all: bool = True) -> list[Breach]:
-        """Return the breaches of these stories, each once. With `replays_all`, each ends with a thorough replay."""
+        """Run the stories, and return their distinct violations.
+
+        With `replays_all`, fully replay each one at the end.
+        """
         by_events = defaultdict(list)
         for steps in stories:
             by_events[tuple(step.row for step in steps if step.row in WORLD)].append(steps)
@@ -58,7 +61,7 @@ class Engine:
         return list(dict.fromkeys(breaches))
 
     def shrink(self, breach: Breach) -> Breach:
-        """Drop each step that a breach does not need."""
+        """Minimize a failing story by removing the steps that the violation does not depend on."""
         for dropped in reversed(breach.steps[:-1]):
             shorter = tuple(step for step in breach.steps if step != dropped)
             for other in self.play([shorter]):
@@ -69,7 +72,7 @@ class Engine:
     def _play_story(
         self, store: Store, steps: Steps, breaches: list[Breach], *, replays_all: bool
     ) -> Iterator[Callable[[], None]]:
-        """Play the steps, and add to `breaches`. Yield each world event, and go on when it has happened."""
+        """Run a story's steps and collect its violations. Yield each store-wide event, and resume once it has run."""
         beginnings = (steps[:count] for count in range(len(steps), 0, -1))
         played = next((beginning for beginning in beginnings if beginning in self._ended), ())
         story = self._ended.pop(played, None) or Story(store, next(self._names))
@@ -100,7 +103,7 @@ class Engine:
 
 
 def _take_step(story: Story, step: Step):
-    """Call a step's row, and yield its world event. If the row fails, return the law that it breaches, and how."""
+    """Run a step and yield its store-wide event, if any. On failure, return the violated law and a description."""
     row = ROWS[step.row]
     targets = need([thing for thing in story.things if thing.label == step.target]) if step.target else []
     story.label = step.label

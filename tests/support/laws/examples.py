@@ -1,4 +1,4 @@
-"""Selected stories for every run. Together they use every row, and no step may be skipped."""
+"""Hand-picked stories that always run. Together they cover every action, and none of their steps may be skipped."""
 
 EXAMPLES = {
     # Decisions about learned memories

@@ -1,4 +1,4 @@
-"""A learning model that never errs: it notes each statement, and two notes on one topic contradict each other."""
+"""An ideal learning model, which notes every statement and treats two notes on the same topic as contradictory."""
 
 import re
 from contextlib import contextmanager
@@ -37,5 +37,5 @@ def serve_learner():
     """Yield the model's URL."""
     with models.serving() as model:
         model.says = Learner()
-        model.before = model.asked.clear  # otherwise it would keep thousands of requests
+        model.before = model.asked.clear  # avoid keeping thousands of requests in memory
         yield model.url

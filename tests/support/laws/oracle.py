@@ -1,6 +1,6 @@
-"""The laws, the promises that rows make, and the check of each reader after a step.
+"""The laws, the expectations that actions declare, and the check of each reader after a step.
 
-A row promises after its call, so a call that is rejected promises nothing, and must change nothing.
+An action declares its expectations after its call, so a rejected call declares none and must change nothing.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ class Law(Enum):
 class View(Flag):
     """The kinds of readers."""
 
-    PINS = auto()  # what even small talk gets
-    LIST = auto()  # the memories, as a program sees them
-    HITS = auto()  # the memories, as a model's search finds them
-    CONTEXT = auto()  # what is recalled as true
-    PUBLIC = auto()  # the same, without what is marked as private
-    PAST = auto()  # what is recalled at all, even as outdated
+    PINS = auto()  # pinned memories, which every context includes
+    LIST = auto()  # memories listed by a program
+    HITS = auto()  # memories found by a model's search
+    CONTEXT = auto()  # facts recalled as current
+    PUBLIC = auto()  # the context without private items
+    PAST = auto()  # everything recalled, including outdated facts
     PROMPT = auto()  # a chat's own history
     MESSAGES = auto()  # the search of messages
-    EVENTS = auto()  # the events of sessions, which no model gets
-    STORE = auto()  # all that is kept, even if it is retired or withdrawn
-    EVIDENCE = auto()  # the shared memories behind the user's answers
+    EVENTS = auto()  # session events, which are never sent to a model
+    STORE = auto()  # everything stored, including retired and withdrawn items
+    EVIDENCE = auto()  # the shared memories cited by the user's answers
 
-    # The degrees of removal. Each includes the previous one.
+    # Levels of removal, each of which includes the previous one.
     MEMORIES = PINS | LIST | HITS
     CURRENT = MEMORIES | CONTEXT | PUBLIC
     RECALL = CURRENT | PAST
@@ -52,7 +52,7 @@ Place = tuple[Word, View]
 
 
 class Ban(NamedTuple):
-    """A word that these views must not show. `cause` is the label of the step that took it away."""
+    """A word that must not appear in these views. `cause` is the label of the step that removed it."""
 
     word: Word
     views: View
@@ -60,18 +60,18 @@ class Ban(NamedTuple):
 
 
 class Oracle:
-    """What the steps of one story have promised."""
+    """The expectations declared by the steps of one story."""
 
     def __init__(self) -> None:
         self.bans: list[Ban] = []
         self.tools: dict[Word, str] = {}
-        """The tools that have run, each with the chat whose prompt must show it."""
+        """Maps each tool that has run to the chat whose prompt must show it."""
         self.is_held = False
         self._changeable: dict[str, set[Place]] = defaultdict(set)
         self._unlearned: set[Place] = set()
 
     def begin_step(self, label: str, law: Law) -> None:
-        """`law` is the one that the step breaches if it changes what it has not named."""
+        """Start a step. Any change that the step does not declare is reported as a violation of `law`."""
         self._label, self._law = label, law
         self._due: set[Place] = set()
         self._learnable: set[Place] = set()
@@ -80,21 +80,21 @@ class Oracle:
     # ---- promises ----------------------------------------------------------------------------------------------------
 
     def has(self, word: Word, views: View) -> None:
-        """Promise that these views show a word now."""
+        """Expect a word to appear in these views after this step."""
         self._due.update(product([word], views))
         self.may_change_at(product([word], views))
 
     def gone(self, word: Word, views: View) -> None:
-        """Promise that these views lack a word, until a later step calls `lift`."""
+        """Expect a word to be absent from these views until a later step calls `lift`."""
         self.bans.append(Ban(word, views, self._label))
         self.may_change_at(product([word], views))
 
     def never(self, word: Word, views: View) -> None:
-        """Promise that these views lack a word, even if this step is undone."""
+        """Expect a word to be absent from these views, even if this step is undone."""
         self.bans.append(Ban(word, views, cause=""))
 
     def has_run(self, thing: Thing) -> None:
-        """Promise that the prompts of a thing's chat show its tool, until a later step calls `may_hide_tools`."""
+        """Expect the item's tool call to appear in its chat's prompts, until a later step calls `may_hide_tools`."""
         self.tools[thing.tool] = thing.chat
 
     def may_hide_tools(self, things: Iterable[Thing]) -> None:
@@ -102,24 +102,24 @@ class Oracle:
             self.tools.pop(thing.tool, None)
 
     def lift(self, is_lifted: Callable[[Ban], bool]) -> list[Ban]:
-        """End some bans, and return them."""
+        """Remove the matching bans, and return them."""
         lifted = [ban for ban in self.bans if is_lifted(ban)]
         self.bans = [ban for ban in self.bans if ban not in lifted]
         return lifted
 
     def may_change(self, things: Iterable[Thing], views: View = View.ALL) -> None:
-        """Allow the words of these things to appear or disappear, unless banned."""
+        """Allow these items' words to appear or disappear, unless they are banned."""
         self.may_change_at(_list_places(things, views))
 
     def may_change_at(self, places: Iterable[Place]) -> None:
         self._changeable[self._label].update(places)
 
     def may_unlearn(self, things: Iterable[Thing]) -> None:
-        """Allow the step to remove these things' memories as a side effect. The next `learn` must restore them."""
+        """Allow the step to remove these items' memories as a side effect. The next `learn` must restore them."""
         self._unlearnable |= _list_places(things, View.RECALL | View.STORE)
 
     def learns(self, things: Iterable[Thing]) -> None:
-        """Allow these things to become memories, and require those removed as a side effect to return."""
+        """Allow these items to become memories, and require any that were removed as a side effect to reappear."""
         self._learnable |= _list_places(things, View.RECALL)
 
     # ---- what earlier steps have promised ----------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class Oracle:
         return any(ban.word == word and ban.views & views for ban in self.bans)
 
     def list_changes(self, label: str) -> set[Place]:
-        """Return what a step has changed, or was free to change."""
+        """Return everything that a step changed or was allowed to change."""
         return self._changeable[label]
 
     def list_changes_after(self, label: str) -> set[Place]:
@@ -141,7 +141,7 @@ class Oracle:
     # ---- judgement ---------------------------------------------------------------------------------------------------
 
     def judge_bans(self, view: View, before: set[Word], after: set[Word]) -> Iterator[tuple[Law, str, Word]]:
-        """Yield the banned words that a reader shows. A breach counts only at the step that causes it."""
+        """Yield the banned words that a reader shows. A violation is reported only at the step that causes it."""
         for word in after:
             causes = [ban.cause for ban in self.bans if ban.word == word and view in ban.views]
             if causes and min(causes) == self._label:
@@ -152,7 +152,7 @@ class Oracle:
     def judge_changes(
         self, reader: str, view: View, before: set[Word], after: set[Word]
     ) -> Iterator[tuple[Law, str, Word]]:
-        """Yield the other words that a reader wrongly shows or lacks."""
+        """Yield the remaining words that a reader unexpectedly shows or omits."""
         changeable = self._changeable[self._label]
         owed = (self._unlearned & self._learnable) - changeable
         is_kept = self.is_held and view in View.STORE | View.EVIDENCE and self._law is not Law.COPY
@@ -161,7 +161,7 @@ class Oracle:
             place = word, view
             if is_kept and word in before - after:
                 yield Law.FRAME, "loses", word
-            elif view is View.EVIDENCE or self.is_banned(word, view):  # Evidence comes and goes with any answer.
+            elif view is View.EVIDENCE or self.is_banned(word, view):  # Any answer can change the evidence.
                 continue
             elif word in after:
                 if word not in before and place not in changeable | self._learnable:
@@ -176,7 +176,7 @@ class Oracle:
                 yield self._law, "loses", word
 
     def end_step(self, before: set[Place], after: set[Place]) -> None:
-        """Note what the step has changed, and what it leaves to the next `learn`."""
+        """Record the step's changes, and the memories that the next `learn` must restore."""
         self._unlearned |= (before - after) & self._unlearnable
         self._unlearned -= self._changeable[self._label] | self._learnable
         self.may_change_at(before ^ after)
@@ -187,7 +187,7 @@ def _list_places(things: Iterable[Thing], views: View) -> set[Place]:
 
 
 def under(law: Law):
-    """Name the law that a row breaches by changing what it has not named. Without this, it is `Law.FRAME`."""
+    """Set the law that an action violates if it makes an undeclared change. The default is `Law.FRAME`."""
 
     def mark(row):
         row.law = law

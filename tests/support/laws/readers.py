@@ -46,7 +46,7 @@ def _recall(story, query=None, **options):
 
 
 def _peek(story, chat, **options):
-    """Return the prompt of a turn whose question is never accepted."""
+    """Return a chat's prompt, using a pending question that is never accepted."""
     return story.chat(chat).begin_turn(story.query, pending=True, **options).messages
 
 
@@ -67,7 +67,7 @@ def _recall_public(story):
 
 
 def _recall_unasked(story):
-    """Return the context of a request that matches nothing. Only a real embedding model adds statements to it."""
+    """Return the context for an unrelated query. Only a real embedding model adds the user's statements to it."""
     return "" if story.store.model == "hashing" else _recall(story, "Suggest a recipe for tonight.")
 
 
@@ -105,7 +105,7 @@ def _follow_events(story):
 
 
 def _read_evidence(story):
-    """Return the shared memories that the user's answers were given. The export has only their ids."""
+    """Return the shared memories in the context of the user's answers. The export only contains their ids."""
     answers = [record for record in story.export_records() if record.get("given")]
     words = find_words([list(story.memory.given(answer["id"])) for answer in answers])
     return [str(thing.fact) for thing in story.things if thing.is_shared and thing.fact in words]

@@ -1,4 +1,4 @@
-"""A replay matches the ordinary reads of that time, minus later erasures, and agrees with the command."""
+"""Check that a replay matches the reads at that time, minus later erasures, and agrees with the CLI."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mnemolog.process import clock
 
 
 class Snapshot(NamedTuple):
-    """A user's ordinary reads at a time: the lists by their names, each with its items by id."""
+    """The results of a user's reads at one point in time, keyed by list name and then by item id."""
 
     user: str
     time: str
@@ -25,7 +25,7 @@ class Snapshot(NamedTuple):
 
 
 class Replays:
-    """The snapshots of one story, by the label of the step before each."""
+    """The snapshots of one story, keyed by the label of the preceding step."""
 
     def __init__(self) -> None:
         self._snapshots: dict[str, Snapshot] = {}
@@ -36,7 +36,7 @@ class Replays:
         self._snapshots[story.label] = _take_snapshot(story)
 
     def judge(self, story, *, is_thorough: bool) -> list[str]:
-        """Replay the step before the last; if `is_thorough`, all steps, and one of them with the command, too."""
+        """Replay the second-to-last step. If `is_thorough`, replay all steps, and compare one of them with the CLI."""
         snapshots = [snapshot for snapshot in self._snapshots.values() if snapshot.user == story.user]
         faults = set(_compare_with_reads(story, snapshots if is_thorough else snapshots[-2:-1], snapshots[-1]))
         if is_thorough:
@@ -60,7 +60,7 @@ def _take_snapshot(story) -> Snapshot:
 
 def _compare_with_reads(story, snapshots: list[Snapshot], present: Snapshot) -> Iterator[str]:
     stored_ids = {identifier for items in present.lists.values() for identifier in items}
-    # Only stored data names an agent, and with it the slot that has the records of its erasures.
+    # An agent's erasure records can only be located while some stored data still refers to that agent.
     has_agent = any(items for name, items in present.lists.items() if not name.startswith("session"))
 
     for snapshot in snapshots:
@@ -91,7 +91,7 @@ def _compare_by_name(story, snapshot: Snapshot) -> Iterator[str]:
 
 
 def _compare_with_command(story, snapshot: Snapshot) -> Iterator[str]:
-    """Yield a fault if the command's scan finds other items than the call."""
+    """Yield an error if `audit replay` and the client's `replay` return different items."""
     user, time, _ = snapshot
     replay = story.memory.replay(user=user, as_of=time)
     items = [*replay.memories, *replay.retired, *replay.messages]

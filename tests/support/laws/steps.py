@@ -1,4 +1,4 @@
-"""The notation of stories and breaches."""
+"""The text notation for stories and violations."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.laws.words import Word
 
 
 class Step(NamedTuple):
-    """`c=pin@b` has the label "c", the row "pin" and the target "b"."""
+    """A single step. For example, `c=pin@b` has the label "c", the action "pin" and the target "b"."""
 
     label: str
     row: str
@@ -26,7 +26,7 @@ Steps = tuple[Step, ...]
 
 
 class Breach(NamedTuple):
-    """What the last of these steps has got wrong. If the step has raised an error, there is no word."""
+    """A violation caused by the last of these steps. `word` is None if the step raised an exception."""
 
     steps: Steps
     law: Law
@@ -39,7 +39,7 @@ class Breach(NamedTuple):
         return f"{self.law.name}: {'; '.join(map(str, self.steps))} => {self.verb}{place}"
 
     def concerns(self, *rows: str) -> bool:
-        """Return whether one of these rows created or targeted the word's thing."""
+        """Return whether one of these actions created or targeted the word's item."""
         return any(step.row in rows and self.word.label in {step.label, step.target} for step in self.steps)
 
     def was_made_by(self, *rows: str) -> bool:
@@ -49,7 +49,7 @@ class Breach(NamedTuple):
         return self.steps[-1].row in rows
 
     def has_after(self, first: str, *rows: str) -> bool:
-        """Return whether one of these rows comes after the row `first`."""
+        """Return whether one of these actions occurs after the action `first`."""
         return any(step.row in rows for step in dropwhile(lambda step: step.row != first, self.steps))
 
     def is_only_in(self, *readers: str) -> bool:

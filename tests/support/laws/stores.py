@@ -1,4 +1,4 @@
-"""Where stories are played: on any server, or on a folder, which can also age, be rebuilt and be restored."""
+"""The backends that stories run on: any server, or a folder, which also supports aging, rebuilds and restores."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTINGS = {"shared": True, "learn_tokens": 0, "learn_metadata": "private"}
 
 
 class Store(ExitStack):
-    """A client, and helpers for rows: `operate` runs a command, `wait` a coroutine, and `files` is a folder."""
+    """A client with helpers for actions: `operate` runs a command, `wait` runs a coroutine, and `files` is a folder."""
 
     memory: Memory
     where: tuple[str, ...]
@@ -41,7 +41,7 @@ class Store(ExitStack):
         self.files = Path(self.enter_context(TemporaryDirectory()))
         self.wait = self.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop)).run
         self.follower = Follower(self._fetch_changes)
-        """It keeps its copy and its cursor through everything that happens to the store."""
+        """A change feed consumer whose copy and cursor survive every operation on the store."""
 
     def _fetch_changes(self, cursor):
         raise NotImplementedError
@@ -88,7 +88,7 @@ class FolderStore(Store):
         self._open()
 
     def pass_month(self) -> None:
-        """Let the grace period end. Timers fire in the background and in order, so wait for one that is set last."""
+        """Advance past the grace period. Timers fire in order in the background, so wait for a final sentinel timer."""
         self.memory.retire(self.memory.add("The last timer.", user="timer").id)
         self.pass_days(31)
         until(lambda: self.memory.count(user="timer", retired=True), accept=is_empty)
@@ -123,7 +123,7 @@ class FolderStore(Store):
         return time.time_ns() // 1_000 + self._days_ahead * DAY
 
     def _fetch_changes(self, cursor):
-        """Answer as the gateway would. `Memory` has no call for the feed."""
+        """Read the change feed as the gateway would, because `Memory` has no method for it."""
         feed = LogChanges(lambda: nullcontext(self._log), self._views)
         try:
             page = self.wait(feed.poll(ChangeFilter(LOCAL), cursor, 1_000))

@@ -44,7 +44,7 @@ STATES = [
     "b=paid in session; c=compact",
     "b=paid in langchain; c=erase word@b",
 ]
-"""What a user has when an operation comes. Each state follows `a=said`, a neighbour in the chat "home"."""
+"""The initial states that operations are applied to. Each follows `a=said`, an earlier turn in the "home" chat."""
 
 SETTINGS = {
     "plain": "{}; f=learn again",
@@ -58,15 +58,15 @@ SETTINGS = {
     "answered late": "d=begin reply; {}; f=month passes with policy; g=publish reply",
     "synced for months": "d=begin history; {}; f=month passes with policy; g=continue history",
 }
-"""The contexts of an operation. A new setting finds more faults than more seeds do."""
+"""The circumstances in which an operation runs. Adding one finds more bugs than adding seeds."""
 
 _CALENDARS = [(), ("back up", "restore backup"), *((event,) for event in WORLD if "back" not in event)]
-"""The world events of a random story. They are few, so that many stories share a store."""
+"""The store-wide event sequences for random stories. There are only a few, so that many stories can share a store."""
 _FAVOURITES = ["learn", "reverse undo", "correct", "ask to forget", "restore"]
 
 
 def list_pairs(states: Iterable[str], operations: Iterable[str], setting: str = "plain") -> Iterator[Steps]:
-    """Yield the stories in which each operation meets each thing of each state."""
+    """Yield a story for each combination of state, operation and target item."""
     for state, operation in product(states, operations):
         steps = parse_story(f"a=said; {state}")
         for target in _list_targets(operation, steps if operation in CASCADING else steps[1:]):
@@ -74,7 +74,7 @@ def list_pairs(states: Iterable[str], operations: Iterable[str], setting: str = 
 
 
 def make_story(seed: int) -> Steps:
-    """Return a state, followed by random steps until the labels run out."""
+    """Return a random story: an initial state, followed by random steps until all labels are used."""
     dice = random.Random(seed)
     steps = parse_story(f"a={dice.choice(list(THINGS))}; {dice.choice(STATES)}")
     labels = list(TOPICS)[len(steps) :]

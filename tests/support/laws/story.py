@@ -1,4 +1,4 @@
-"""A running story: its user, their things, and the calls that several rows share."""
+"""A running story: its user, their stored items, and helpers shared by several actions."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ EVERYTHING = {"threshold": 0, "budget": 8_000}
 
 
 class NotApplicable(Exception):
-    """The step has nothing to work on, and is skipped."""
+    """Raised to skip a step that has no valid target."""
 
 
 class NotIdempotent(Exception):
-    """A repeated request stored something again."""
+    """Raised if repeating a request stores data again."""
 
 
 def need(value):
-    """Return a value, or skip the step if it is false. A row calls this before it writes."""
+    """Return a value, or skip the step if it is falsy. Actions must call this before writing anything."""
     if not value:
         raise NotApplicable
     return value
 
 
 class AppliedUndo(NamedTuple):
-    """An undo that can be reversed. `recalled` is what a context had before it."""
+    """An undo that can be reversed. `recalled` holds the words that were in the context before the undo."""
 
     id: str
     label: str
@@ -49,17 +49,17 @@ class Story:
         self.things: list[Thing] = []
         self.undos: list[AppliedUndo] = []
         self.last_learned: dict[str, str] = {}
-        """For each chat, the label of the step that has last learned from it."""
+        """For each chat, the label of the last step that learned from it."""
         self.backup: tuple[str, str] | None = None
         """The label of the last backup, and the user's name at that time."""
         self.thread = []
-        """The history that LangChain keeps for itself."""
+        """The message history managed by LangChain."""
         self.spent_key: str | None = None
-        """The key of a forgotten neighbour."""
+        """An idempotency key used by an erased user in the same slot."""
         self.given = []
         """The context of a reply that is not published yet."""
         self.expired_ids: set[str] = set()
-        """Those of its sources that have aged out."""
+        """The ids of the pending reply's sources that have expired."""
         self.history = []
         """A synced history that the program will continue later."""
         self.history_label = ""
@@ -68,7 +68,7 @@ class Story:
         # The engine keeps these up to date.
         self.label = ""
         self.rows: dict[str, str] = {}
-        """The names of the rows that have been played, by label."""
+        """The names of the actions that have run, by label."""
         self.shown: dict[str, set[Word]] = {}
         """What each reader showed before this step."""
         self.is_judged = True
@@ -85,7 +85,7 @@ class Story:
 
     @property
     def query(self) -> str:
-        """A question about all things."""
+        """A query that mentions every item's topic."""
         return f"Which {' or '.join(thing.topic for thing in self.things)} is it?"
 
     def chat(self, name: str | None):
@@ -109,7 +109,7 @@ class Story:
         return [thing for thing in self.things if chat and thing.chat == chat and thing.label >= since]
 
     def list_related(self, thing: Thing) -> list[Thing]:
-        """Return what may change with a thing: all on its topic, except later corrections, which stand on their own."""
+        """Return the items that may change with this one: those on the same topic, except for later corrections."""
         same_topic = [other for other in self.things if other.topic == thing.topic]
         return [other for other in same_topic if other.role != "correction" or other.label <= thing.label]
 
@@ -130,7 +130,7 @@ class Story:
     # ---- what the user does ------------------------------------------------------------------------------------------
 
     def add_thing(self, role="statement", *, about: Thing | None = None, **fields) -> Thing:
-        """Make this step's thing, on a new topic or on that of another thing."""
+        """Create this step's item, either on a new topic or on the topic of `about`."""
         thing = Thing(self.label, about.topic if about else TOPICS[self.label], role, **fields)
         self.things.append(thing)
         self.expect.may_change([thing])
@@ -148,7 +148,7 @@ class Story:
         return result
 
     def create(self, thing: Thing, request) -> None:
-        """Send the request that stores a thing, and keep it for a late retry."""
+        """Send the request that stores an item, and save it for a later retry."""
         self.send_twice(request)
         thing.retry = request
 
@@ -157,7 +157,7 @@ class Story:
             return publisher.outcome(publisher.publish(event, key=key)).result
 
     def take_turn(self, thing: Thing, question: str, respond=None, **options) -> None:
-        """Ask a question in a thing's chat. `respond` finishes the turn; without it, the thing's answer does."""
+        """Ask a question in an item's chat. The turn ends with the item's answer, unless `respond` is given."""
 
         def request():
             turn = self.chat(thing.chat).begin_turn(question, idempotency_key=thing.label, **options)

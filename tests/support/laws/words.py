@@ -1,4 +1,4 @@
-"""The things of a story, and the made-up words that identify them in any reader's output."""
+"""The items in a story, and the made-up words that identify them in any reader's output."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ TOPICS = {
     "a": "cat", "b": "boat", "c": "street", "d": "doctor", "e": "bank", "f": "school", "g": "band",
     "h": "village", "i": "horse", "j": "garden", "k": "club", "l": "dentist", "m": "bakery", "n": "piano",
 }  # fmt: skip
-"""What a step talks about, by its label. Labels sort in the order of their steps."""
+"""The topic of each step, by label. Labels sort in step order."""
 _PARTS = ("fact", "reply", "tool", "tag")
 _OUTDATED = re.compile(r"^.*(\[since changed|\(outdated\).*)", re.MULTILINE)
-"""A line with "(outdated)", or the old half of "My cat is Tom. [since changed: …]"."""
+"""Matches a line marked "(outdated)", or the outdated part of "My cat is Tom. [since changed: …]"."""
 
 
 class Word(NamedTuple):
-    """A word that belongs to one step. A text has it as "Zorvalo", and a report as "b.fact"."""
+    """A made-up word that identifies one step. It appears as "Zorvalo" in texts, and as "b.fact" in reports."""
 
     label: str
     part: str
@@ -49,10 +49,10 @@ def find_words(output: object, *, with_outdated: bool = False) -> set[Word]:
 
 @dataclass(eq=False)
 class Thing:
-    """What one step has stored: a memory, an event, or a turn with all that is learned from it.
+    """The item stored by one step: a memory, an event, or a turn and everything learned from it.
 
-    An *echo* is a turn whose answer repeats another thing, and in a *repetition* the user says it again. `retry` sends
-    the thing's request again, for as long as its idempotency key counts.
+    In an *echo*, the answer repeats another item, and in a *repetition*, the user does. `retry` resends the item's
+    request while its idempotency key is still valid.
     """
 
     label: str
@@ -66,4 +66,4 @@ class Thing:
         self.words = [Word(self.label, part) for part in _PARTS]
         self.fact, self.reply, self.tool, self.tag = self.words
         self.text = f"My {self.topic} is {self.fact}."
-        self.answer = f"It is so, {self.reply}."  # Answers share no rare word, or they would count as echoes.
+        self.answer = f"It is so, {self.reply}."  # Shared rare words would make answers count as echoes.

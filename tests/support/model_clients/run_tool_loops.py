@@ -27,7 +27,7 @@ CHAT_TOOLS = [{"type": "function", "function": FUNCTION}]
 
 
 def send(api, mode, **request):
-    """Ask a client of OpenAI or Anthropic: for a whole reply, a stream, or the events of its stream helper."""
+    """Call an OpenAI or Anthropic client, and return a complete reply, a stream, or its stream helper's events."""
     if mode == "helper":
         with api.stream(model="any", **request) as stream:
             return list(stream)

@@ -1,6 +1,6 @@
 """A local server that returns one answer with reasoning, in each model API's wire format.
 
-A request with tools gets calls instead, unless it has their result.
+If a request defines tools but contains no tool result, the server returns tool calls instead.
 """
 
 import json
@@ -129,7 +129,7 @@ def _format_event(chunk):
 
 @contextmanager
 def serve_apis():
-    """Yield the server's address, and the list of the requests that it gets."""
+    """Yield the server's address, and a list that collects its requests."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
         server.requests = []
         threading.Thread(target=server.serve_forever).start()

@@ -1,11 +1,11 @@
-"""A reply with words and two parallel tool calls, whole and streamed, in the wire format of each model API."""
+"""A reply with text and two parallel tool calls, both complete and streamed, in each model API's wire format."""
 
 import json
 
 WORDS = "Let me look."
 CALLS = [("call00001", "track", {"order": 1, "city": "Tromsø"}), ("call00002", "track", {"order": 2})]
 RESULT = "NO-4711"
-"""The program's tool returns this, followed by the number of the order."""
+"""The tool returns this prefix, followed by the order number."""
 _USAGE = {"input_tokens": 1, "output_tokens": 1}
 
 

@@ -1,6 +1,6 @@
-"""Write a language model with random weights for llama.cpp: tiny_model.py FILE.
+"""Write a language model with random weights for llama.cpp. Usage: tiny_model.py FILE.
 
-A server accepts or refuses a request by its chat template, whatever the weights. The tokens are the 256 bytes.
+The weights do not matter, because the server validates requests against the chat template. Each byte is a token.
 """
 
 import sys

@@ -48,7 +48,7 @@ class Http:
         self._http.close()
 
     def send(self, method: str, path: str, body: Any = None, /, **options: Any) -> httpx.Response:
-        """Send a request; a `body` that is neither bytes nor None goes as JSON."""
+        """Send a request. A `body` that is neither bytes nor None is sent as JSON."""
         headers = {**self.headers, **options.pop("headers", {})}
         if body is not None:
             options["content"] = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -116,7 +116,6 @@ def disconnect() -> None:
 
 
 def bearer(token: str) -> dict[str, str]:
-    """Return the header that carries a token."""
     return {"Authorization": f"Bearer {token}"}
 
 

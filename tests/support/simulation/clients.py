@@ -59,17 +59,17 @@ TALKING_KINDS = (
     *("question", "reply", "reply", "reply", "withdraw") * 3,
     *("add_memory", "add_memory", "delete_memory", "delete_message", "erase_owner"),
 )
-"""What one user and a slow agent do. Spread over all owners, a reply would hardly ever be late."""
+"""Commands for a single user and a slow agent. If they were spread over all owners, replies would rarely be late."""
 EVENT_KINDS = (
     *("add_event",) * 5,
     *("change", "change", "delete_event", "expire_event", "update_session", "delete_session", "gone"),
 )
-"""What agents do in named sessions."""
+"""The commands that agents send to named sessions."""
 
 
 @dataclass
 class Said:
-    """A command as it was sent, and what it was about."""
+    """A sent command, with its slot and its log record."""
 
     slot: int
     record: CommandRecord
@@ -78,14 +78,14 @@ class Said:
 
 @dataclass
 class Clients:
-    """All clients of one world. They learn ids and tokens from facts, as people do from answers."""
+    """All clients in one simulation. They learn ids and tokens from facts, as real clients do from responses."""
 
     dice: random.Random
     opening: list[str] = field(
         default_factory=lambda: ["create_space", "create_session", "batch", "add_memory", "question"]
     )
     may_be_late: bool = False
-    """Whether agents name their sources, and reply after undos. Other tests rely on what their seeds give without."""
+    """Whether agents cite sources and reply after undos. It is off by default, to keep other tests' seeds stable."""
     may_edit: bool = True
     event_share: float = 0
     """The share of `EVENT_KINDS` among the commands."""
@@ -95,7 +95,7 @@ class Clients:
     users: dict[str, str] = field(default_factory=dict)
     tokens: dict[tuple[str, int], list[int]] = field(default_factory=lambda: defaultdict(list))
     questions: list[tuple[str, dict[str, str], str]] = field(default_factory=list)
-    """The tenant, the conversation and the name of each question: its event's id, or its subject."""
+    """The tenant, conversation and name of each question. The name is either its event id or its subject."""
     owned: dict[tuple[str, str, str], list[str]] = field(default_factory=lambda: defaultdict(list))
     """The ids of the memories and messages of each tenant, agent and user."""
 
@@ -142,12 +142,12 @@ class Clients:
         return [new]
 
     def demand(self) -> Said:
-        """Set a policy that keeps nothing of a category."""
+        """Set a retention policy that expires everything in a category."""
         days = {self.dice.choice(["memory_days", "message_days"]): 0}
         return self._sent(self._envelope(sample_commands.set_retention(**days), self.dice.choice(TENANTS), self._id()))
 
     def _again(self, old: Said) -> Said:
-        """Repeat a command under its id: the same bytes, a retry with a new secret, or another request altogether."""
+        """Reuse a command's id for an exact duplicate, a retry with a new secret, or a different request."""
         roll = self.dice.random()
         if roll < 0.4 or old.command is None:
             return self._sent(old)
@@ -331,7 +331,7 @@ class Clients:
         return tenant, read_data("conversations.add.v1", data | {"messages": replies[dice.randint(0, 2) :]})
 
     def _recall(self, tenant: str, chat: dict[str, Any]) -> dict[str, Any]:
-        """Return the `given` of a context that was read a while ago, so some items may be erased by now."""
+        """Return the `given` list of a stale context, which may include items that have since been erased."""
         if not self.may_be_late:
             return {}
 
@@ -340,7 +340,7 @@ class Clients:
         return {"given": [{"id": identifier, "version": 1} for identifier in items]}
 
     def _withdraw_question(self) -> tuple[str, Command]:
-        """Undo or edit a question whose agent may still be writing, or reverse that."""
+        """Undo or edit a question whose reply may still be in progress, or reverse such an undo."""
         dice = self.dice
         stored = [question for question in self.questions if question[2].startswith("message/")]
         tenant, chat, subject = dice.choice(stored[-3:] or [(TENANTS[0], {"agent": "bot", "user": "ann"}, NOBODY)])
@@ -387,7 +387,7 @@ class Clients:
 
 
 def request_of(record: CommandRecord) -> str:
-    """Return what a command asks for, without the secret that was made for it."""
+    """Return a command's payload without its generated secret."""
     try:
         value = json.loads(record.value or b"")
         return json.dumps([record.headers.get("ce_type"), value["target"], value["parts"]], sort_keys=True)

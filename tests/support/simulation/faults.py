@@ -12,7 +12,7 @@ from mnemolog.domain.values.view_ops import Op
 
 
 class Crash(Exception):
-    """The process dies here and loses its state."""
+    """Simulates a process that dies and loses its state."""
 
 
 @dataclass
@@ -47,7 +47,7 @@ class WatchedLog:
         return getattr(self._log, name)
 
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
-        """Append, and note the records as the log has stamped them."""
+        """Append records, and store them in the history with the timestamps that the log assigned."""
         offsets = await self._log.append(partition, commands)
         if offsets:
             self._histories[partition].commands += await self._log.commands(partition, offsets[0], len(offsets))
@@ -61,7 +61,7 @@ class WatchedLog:
         before = await self._log.end(partition)
         end = await self._log.commit(partition, transaction)
         history = self._histories[partition]
-        # These are not read back, because the embedded log has already erased what this transaction erases.
+        # Use the transaction's own records, because the embedded log has already removed the ones that it erases.
         records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
         history.records += [replace(record, offset=before + n) for n, record in enumerate(records)]
         history.decide(transaction)
@@ -77,12 +77,12 @@ class Frozen:
         self._records = records
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return at most `limit` records from offset `start` on."""
+        """Return up to `limit` records, starting at offset `start`."""
         del partition
         return [record for record in self._records if record.offset >= start][:limit]
 
     async def end(self, partition: int) -> int:
-        """Return the offset below which every record lies."""
+        """Return the offset after the last record."""
         del partition
         return self._records[-1].offset + 1 if self._records else 0
 

@@ -1,6 +1,6 @@
-"""A world in which people are erased among writes, crashes, lagging partitions, late commands and repeated calls.
+"""Simulate user erasures amid writes, crashes, lagging partitions, late commands and repeated calls.
 
-The judge knows only when each text was published, when calls began and answered, and the bytes of the log.
+The checks rely only on when each text was published, when calls started and returned, and the log's bytes.
 """
 
 import re
@@ -30,7 +30,7 @@ class ForgettingWorld(World):
         self.texts = defaultdict(set)
         self.must_go, self.may_go = set(), set()
         self.calls = {}
-        """By person and key: what was acknowledged before the first attempt."""
+        """The writes that were acknowledged before an erasure's first attempt, by user and idempotency key."""
         self.answers = {}
         self.delayed = []
         self.faulty = True
@@ -61,7 +61,7 @@ class ForgettingWorld(World):
             sample_commands.add_message(text, agent=agent, invoker=user),
             sample_commands.create_space(user, description=text),
         ]
-        # A change is erased with the item that it changes.
+        # An update is erased together with the item that it modifies.
         if all(call in self.answers for call in self.calls if call[0] == user):
             commands.append(
                 PutMemory(target=Keyed(agent=agent, invoker=user, key="k"), parts=(NewMemory(content=text),))
@@ -77,7 +77,7 @@ class ForgettingWorld(World):
             await self.append(self.delayed.pop(self.dice.randrange(len(self.delayed))))
 
     async def send(self, envelopes):
-        """The caller may die with a command in flight, or time out."""
+        """Send commands, sometimes simulating a timeout or a crash with a command in flight."""
         for envelope in envelopes:
             if self.faulty and self.dice.random() < 0.1:
                 self.delayed.append(envelope)

@@ -34,7 +34,7 @@ async def read(log: Log, partition: int = 0) -> list[FactRecord]:
 
 
 def facts_of(records: Sequence[FactRecord]) -> list[Fact]:
-    """Return the facts among the records that are still there."""
+    """Return the facts in these records that have not been erased."""
     last = {r.key: r.value for r in records}
     present = [r for r in records if r.key != CONTROL_KEY and r.value is not None]
     assert all(last[r.key] in {None, r.value} for r in present), "a key was used twice"
@@ -42,7 +42,7 @@ def facts_of(records: Sequence[FactRecord]) -> list[Fact]:
 
 
 def numbered(records: Sequence[FactRecord]) -> None:
-    """Guarantee 1: versions, ordinals, sequence ids and message numbers: gapless, and never used twice."""
+    """Guarantee 1: versions, ordinals, sequence ids and message numbers have no gaps and are never reused."""
     versions: dict[str, dict[int, str]] = defaultdict(dict)
     ordinals: dict[int, set[int]] = defaultdict(set)
     appended: dict[str, list[int]] = defaultdict(list)
@@ -91,7 +91,7 @@ def whole_commands(records: Sequence[FactRecord]) -> None:
 
 
 def linked(records: Sequence[FactRecord]) -> None:
-    """On the whole log, a reply names an earlier question of its own conversation, which was not erased by then."""
+    """Check that in the full log, each reply refers to an earlier, unerased question in the same conversation."""
     questions: set[tuple[str, str]] = set()
     for fact in facts_of(records):
         match fact.payload:
@@ -122,7 +122,7 @@ def chained(records: Sequence[FactRecord]) -> None:
 
 
 def timed(records: Sequence[FactRecord]) -> None:
-    """Times rise strictly within a stream."""
+    """Check that timestamps strictly increase within each stream."""
     last: dict[str, int] = {}
     for fact in facts_of(records):
         assert fact.time > last.get(fact.stream, -1), f"{fact.stream}@{fact.version} is not later than the one before"

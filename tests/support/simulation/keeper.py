@@ -26,7 +26,7 @@ _ROUNDS = 100
 
 
 class Dead(Unavailable):
-    """The worker has died, or its proposals were not answered in time."""
+    """Raised when the worker dies or its proposals time out."""
 
 
 class Keeper:
@@ -60,7 +60,7 @@ class Keeper:
         raise AssertionError(message)
 
     async def left(self) -> list[str]:
-        """Describe what is due but still stored."""
+        """Describe the data that is due for erasure but still stored."""
         world = self._world
         due = StoreRetentionIndex(world.store, world.partitions)
         found = []

@@ -62,9 +62,9 @@ class Model:
 
 
 async def check_withdrawals(world):
-    """Each late reply is withdrawn with its addition, under the right undo, and its outcome says so. No other is.
+    """Check that exactly the late replies are withdrawn as they are added, and return their undo ids.
 
-    Return the undos of the late replies.
+    Each must be withdrawn under the right undo, and its outcome must report the withdrawal.
     """
     late_undos = []
     for partition, history in enumerate(world.histories):

@@ -1,6 +1,6 @@
-"""A world that is backed up among writes, holds, undos and erasures under a jumping clock, and then restored.
+"""Simulate a backup and restore amid writes, holds, undos, erasures and clock jumps.
 
-The judge compares three sets of views: those of the backup, of the world at its end, and of the restored world.
+The checks compare three sets of views: those of the backup, the final state, and the restored state.
 """
 
 import copy
@@ -35,7 +35,7 @@ class RestoringWorld(World):
     def __post_init__(self):
         super().__post_init__()
         self.services = make_services(self.send, self.reader, self.store, self.partitions, entropy=self.dice.randbytes)
-        self.clients.may_edit = False  # A restore does not repeat an edit, whose new question is lost with the log.
+        self.clients.may_edit = False  # A restore cannot replay an edit, because the new question is lost.
         self.backups = []
         self.mortality = 0
 
@@ -69,7 +69,7 @@ class RestoringWorld(World):
             await self.submit(command(self.dice.choice(memories)))
 
     async def undo(self):
-        """Take back the last writes of a memory as the planner does, or change whether a message is withdrawn."""
+        """Undo a memory's latest writes as the planner would, or withdraw or reinstate a message."""
         learners = self.clients.learners
         if learners.groups and self.dice.random() < 0.3:
             step = {"message": self.dice.choice(list(learners.groups)), "withdrawn": self.dice.random() < 0.7}
@@ -94,7 +94,7 @@ class RestoringWorld(World):
         await self.services.people.erase(make_context(), PersonRef(user=self.dice.choice(PEOPLE)))
 
     async def back_up(self):
-        """Copy the topics as they are: with undecided commands, and erasures under way."""
+        """Copy the topics in their current state, including undecided commands and unfinished erasures."""
         self.backups.append(copy.deepcopy((self.memory_log._partitions, self.histories)))
 
     async def submit(self, command):
@@ -143,7 +143,7 @@ class RestoringWorld(World):
         return world
 
     async def judge_restores(self, path):
-        """Restore some backups, with a restore that is killed again and again. Return how much was repeated."""
+        """Restore some backups while repeatedly killing the restore, and return counts of the reapplied operations."""
         repeated = defaultdict(int)
         with self.small():
             await erasure_list.write(self.reader, self.partitions, path, to_text(self.now))
@@ -169,7 +169,10 @@ class RestoringWorld(World):
         return repeated
 
     async def judge_restored(self, world, before, backed_up, warnings):
-        """A memory may stay retired, with a warning, if the write that had freed its key is lost with the log."""
+        """Check the restored views.
+
+        A memory may stay retired, with a warning, if the write that freed its key was lost.
+        """
         final, restored, histories = await self.read_visible(), await world.read_visible(), self.read_histories()
         assert restored.keys() == before.keys() & final.keys(), "something came back, or was lost"
         for identifier, row in restored.items():
@@ -194,7 +197,7 @@ def has_lost_its_key(row, rows, now):
 
 
 def has_rival(row, rows):
-    """Return whether another memory that is not retired has this one's key."""
+    """Return whether another active memory has the same key."""
     if not row.get("key"):
         return False
     rivals = (other for other in rows if other is not row and not other.get("retired"))
@@ -206,5 +209,5 @@ def is_write(fact):
 
 
 def describe_standing(row):
-    """Return what callers have decided about a row. That it was replaced or has expired follows from other things."""
+    """Return whether a caller retired or withdrew a row. Replacement and expiry are derived, so they are ignored."""
     return row.get("retired") in {"removed", "undone"}, bool(row.get("withdrawn"))

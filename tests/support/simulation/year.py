@@ -1,6 +1,6 @@
-"""A year of chat: a person, a bot that repeats what it is given, an impostor, and a judge of each prompt's text.
+"""Simulate a year of chat with a user, a bot that repeats its context, an impostor, and a checker for each prompt.
 
-The judge knows what the person meant, and nothing of how mnemolog works. Each fact has a word of its own.
+The checker knows what the user meant, but nothing about mnemolog's internals. Each fact has a unique word.
 """
 
 import random
@@ -19,13 +19,13 @@ ASIDES = (
     "Take the weather into account, and keep a coat at hand.",
     "My guess is that it hurts nobody to wait until the morning.",
 )
-"""Innocent answers. Each shares an everyday word with something that is taken back."""
+"""Unrelated answers, each of which shares a common word with a statement that is later undone or erased."""
 _LINE = re.compile(r"\[\d{4}-[^\]]*\] [^:]*: (.*)")
 _CORRECTION = re.compile(r" ?\[since changed.*")
 
 
 def list_lone_lines(context):
-    """Return the lines that are no part of an exchange, which is a question and the short lines right after it."""
+    """Return the context lines that are not part of an exchange, meaning a question followed by short replies."""
     lone, question, in_exchange = [], False, False
     for row in context.splitlines():
         line = match[1] if (match := _LINE.match(row)) else None
@@ -69,7 +69,7 @@ class Judge:
 
 
 class Year:
-    """One conversation a day. `run` returns how often each thing has happened."""
+    """Simulates one conversation per day. `run` returns the count of each kind of event."""
 
     def __init__(self, memory, seed, days):
         self.memory = memory
@@ -80,7 +80,7 @@ class Year:
         self.talk = None
         self.asides = []
         self.pending = {}
-        """What is to be taken back, by day."""
+        """The undos and erasures scheduled for each day."""
 
     def run(self):
         events = [self.move, self.tell_allergy, self.plant_lie, self.paste_secret, self.confide, self.repeat_city]
@@ -108,7 +108,7 @@ class Year:
     # ---- the bot -----------------------------------------------------------------------------------------------------
 
     def say(self, text, *, regenerate=False):
-        """Take a turn. The person may dislike the answer, after something was learned beside it."""
+        """Run a turn and learn from it. Sometimes regenerate the answer afterwards."""
         context = self.talk.context(text, now=self.now)
         recent = [message.text for message in self.talk.messages(last=10, withdrawn=False)]
         self.judge.check(text, context.text, recent)
@@ -123,7 +123,7 @@ class Year:
         return learned
 
     def say_aside(self, day):
-        """Answer with something else, although the context has what will be taken back."""
+        """Give an unrelated answer whose context includes statements that will later be undone or erased."""
         context = self.talk.context("account number, ailment", now=self.now)
         self.add(self.talk, "user", "ok thanks")
         self.asides.append(self.add(self.talk, "assistant", ASIDES[day % len(ASIDES)], given=context))
@@ -134,7 +134,7 @@ class Year:
             assert aside.id in [message.id for message in messages], f"an innocent answer is gone: {aside.text}"
 
     def repeat(self, context):
-        """Quote a line, often without its correction, or repeat one word from it."""
+        """Quote a line from the context, often without its correction, or repeat one word from it."""
         lines = _LINE.findall(context)
         if not lines:
             return "Gladly."
@@ -150,7 +150,7 @@ class Year:
         return talk.add(role, text, created=self.now, **more)
 
     def learn_again(self, items):
-        """Do what the learning worker does, when messages have become unread."""
+        """Learn from messages that have become unread, as the learning worker would."""
         for name in sorted({item.conversation for item in items if item.conversation}):
             self.memory.conversation(name, user="ann").learn()
 

@@ -51,7 +51,6 @@ async def said(sequencers: Sequencers, command: Command) -> str:
 
 
 async def projected(cluster: Cluster) -> None:
-    """Bring the views up to date."""
     log, store = KafkaLog(cluster), RedisStore(redis_wire.connect(shared_redis()), app=f"{cluster.prefix}mnemolog")
     for partition in range(cluster.partitions):
         projector = Projector(log, store, partition)

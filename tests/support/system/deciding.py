@@ -42,7 +42,7 @@ class Deciding:
             raise self._error
 
     def facts(self) -> list[FactRecord]:
-        """Return every fact that there is now, partition by partition."""
+        """Return all current facts, grouped by partition."""
         return [record for record in asyncio.run(self._all("facts")) if record.key != CONTROL_KEY]
 
     async def _all(self, topic: str) -> list[FactRecord]:

@@ -1,6 +1,6 @@
-"""A program that sends events through the entrances of a server. It runs with any release from 0.9.0 on.
+"""A script that sends events through a server's entry points. It works with release 0.9.0 and later.
 
-Its argument is the server's URL. It reads a JSON list of attempts, and prints the result of each.
+It takes the server's URL as its argument, reads a JSON list of attempts, and prints the result of each.
 """
 
 import contextlib

@@ -13,8 +13,6 @@ INVOKER = {"agentID": "agent", "invokerID": "ann"}
 
 
 class Answer(NamedTuple):
-    """A response from the server."""
-
     status: int
     body: Any
 
@@ -52,7 +50,7 @@ class Api:
 
 
 def api_of(server: ServerProcess) -> Api:
-    """Return a client with credentials that are made in the running server's folder."""
+    """Create credentials in the running server's folder, and return a client that uses them."""
     made = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
     form = f"grant_type=client_credentials&client_id={made['id']}&client_secret={made['secret']}"
     with urllib.request.urlopen(f"{server.url}/oauth/token", form.encode(), timeout=20) as answer:  # noqa: S310 -- ours

@@ -15,8 +15,6 @@ _TYPES = ["", "memory.add-memory.v2", "memory.add-memory", "session.event-append
 
 
 class Record(NamedTuple):
-    """A record as it is produced."""
-
     key: bytes | None
     value: bytes | None
     headers: list[tuple[str, bytes]]
@@ -24,7 +22,7 @@ class Record(NamedTuple):
 
     @property
     def named(self) -> bool:
-        """Whether it has a command id, and so must get an outcome."""
+        """Whether the record has a command id, in which case it must produce an outcome."""
         return bool(dict(self.headers).get("ce_id"))
 
 
@@ -83,7 +81,7 @@ def _bent(chance: random.Random, record: Record, partitions: int) -> Record:
 
 
 def _changed(chance: random.Random, raw: bytes) -> bytes:
-    """Return JSON with one value, somewhere in it, replaced, removed or added."""
+    """Return JSON with one random value replaced, removed or added."""
     try:
         document = json.loads(raw)
     except ValueError:
@@ -108,5 +106,5 @@ def _put(chance: random.Random, at: Any, key: Any) -> None:
 
 
 def ids(several: Sequence[Record]) -> list[str]:
-    """Return the ids that records name, as the log reads them."""
+    """Return the command ids of these records, as the log would parse them."""
     return [dict(record.headers)["ce_id"].decode("utf-8", "replace") for record in several if record.named]

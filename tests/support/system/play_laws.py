@@ -1,7 +1,7 @@
-"""A script that plays the laws' examples with an earlier release, and keeps the folders: `play_laws.py TARGET`.
+"""Run the example stories with an earlier release, and keep their folders. Usage: `play_laws.py TARGET`.
 
-PYTHONPATH names the release, so the imports below are that release's. Beside each folder, a JSON file has what the
-release itself reads from it.
+PYTHONPATH selects the release, so the imports below come from it. A JSON file next to each folder records what that
+release reads from the folder.
 """
 
 import json
@@ -19,7 +19,7 @@ from tests.support.laws.steps import parse_story
 
 
 def read_users(memory):
-    """Return each user's exported records, and what their lists show, as plain JSON."""
+    """Return each user's exported records and listings as plain JSON."""
     users = {}
     for person in memory.people():
         export = memory.export(user=person.user)
@@ -46,11 +46,11 @@ class KeptStore(stores.FolderStore):
 
 def play(target):
     stories = list(EXAMPLES.values())
-    if __version__ == "0.6.0":  # It predates the laws, and lacks the calls and the setting that some rows need.
+    if __version__ == "0.6.0":  # This release lacks the calls and the setting that some stories need.
         del stores.SETTINGS["learn_metadata"]
         stories = [story for story in stories if not any(row in story for row in ("paid", "look up", "with tool"))]
 
-    # Only what the rows store matters here, and the readers would take most of the time.
+    # Skip the readers, which are slow, because only the stored data matters here.
     engine.read_all = lambda _: defaultdict(set)
     with serve_learner() as url:
         engine.Engine(partial(KeptStore, url, target)).play(map(parse_story, stories))

@@ -32,7 +32,7 @@ def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 class Addressed(Protocol):
-    """Anything with a URL for clients."""
+    """Any object with a URL that clients can connect to."""
 
     @property
     def url(self) -> str:
@@ -67,7 +67,7 @@ class Deployment:
             await asyncio.sleep(0.002)
 
     async def expect(self) -> None:
-        """Let the reader expect all that is in the log."""
+        """Make the reader require views that have caught up with the end of the log."""
         for p in range(N):
             self.reader.expect(p, await self.history.log.end(p))
 

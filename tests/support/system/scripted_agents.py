@@ -20,7 +20,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 PORT = 8799
-"""Nothing else listens in the namespace."""
+"""A fixed port is safe, because nothing else listens in the network namespace."""
 CALL_ID = "call_that_delegates"
 _SUBAGENT_SECONDS = 300
 _SET_FLAGS, _UP = 0x8914, 1
@@ -45,7 +45,7 @@ _CLAUDE_VARIABLES = {
 
 
 def start_loopback():
-    """Switch on the namespace's only interface."""
+    """Bring up the namespace's loopback interface."""
     assert [name for _, name in socket.if_nameindex()] == ["lo"]
     with socket.socket() as control:
         fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
@@ -89,7 +89,7 @@ def _start_model(answer):
     subagent_has_asked = threading.Event()
 
     def choose_task(request):
-        """Return the task if the reply is to delegate it. The parent's answer waits, or its exit ends the subagent."""
+        """Return the task to delegate, if any. Delay the parent's answer, because its exit would end the subagent."""
         if task and CALL_ID in request:
             subagent_has_asked.wait(_SUBAGENT_SECONDS)
         elif task and task in request:

@@ -94,7 +94,7 @@ class Sequencers:
         """Decide all pending commands, optionally only in some partitions, and return the outcomes."""
         outcomes = []
         for partition in partitions or range(len(self.each)):
-            await self.log.bounds(partition)  # Otherwise a read may stop at the end that an earlier fetch reported.
+            await self.log.bounds(partition)  # Refresh the end offset, which may be stale from an earlier fetch.
             sequencing = self.each[partition]
             while (transaction := await sequencing.step()) is not None:
                 outcomes += [decode_outcome(record) for record in transaction.outcomes]
@@ -108,7 +108,6 @@ class Sequencers:
         return outcome
 
     async def facts(self) -> list[FactRecord]:
-        """Read all facts of all partitions."""
         return [r for p in range(self.cluster.partitions) for r in await everything(self.log, "facts", p)]
 
     async def commands(self) -> list[CommandRecord]:

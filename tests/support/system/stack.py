@@ -35,7 +35,7 @@ class Process:
 
 
 class Stack(contextlib.ExitStack):
-    """Kills its processes at the end."""
+    """Starts mnemolog processes, and kills them on exit."""
 
     def __init__(self, cluster, redis_url, folder, **settings):
         super().__init__()
@@ -64,7 +64,7 @@ class Stack(contextlib.ExitStack):
         return process
 
     def run(self, *arguments, source=None, code=0, **settings):
-        """Run a command to its end, and return what it printed."""
+        """Run a command to completion, and return its output."""
         call = self._describe(arguments, source, {"data": self.folder / "commands", **settings})
         done = subprocess.run(**call, capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stdout + done.stderr

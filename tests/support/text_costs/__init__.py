@@ -1,1 +1,1 @@
-"""Find the patterns and text functions whose time grows faster than their text."""
+"""Find regexes and text functions whose running time grows superlinearly with their input."""

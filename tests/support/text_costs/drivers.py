@@ -1,4 +1,4 @@
-"""Costs that signatures do not reveal: texts inside objects, pairs of texts, and streamed replies."""
+"""Benchmarks for inputs that signatures do not reveal: text inside objects, pairs of texts, and streamed replies."""
 
 import asyncio
 import json
@@ -29,7 +29,7 @@ _READERS = {
     "mnemolog.extraction.guards": lambda text: _guard([TranscriptLine(0, "user", f"{text}?")]),
     "mnemolog.cli.terminal.json_lines": lambda text: list(json_lines.documents(iter([f'"{{{text}']))),
 }
-"""A call with one text for each module whose functions take none directly."""
+"""A single-text entry point for each module whose functions do not take text directly."""
 _ENGLISH = Run("Part § costs 12 euros\n")
 _PROSE = Run("Part § is one of those that we have for you, and it is on the invoice.\n")
 _SWAHILI = Run("Bidhaa § inagharimu shilingi kwa kila kipande\n")
@@ -37,7 +37,7 @@ _THAI = Run("\u0e2a\u0e34\u0e19\u0e04\u0e49\u0e32 § \u0e23\u0e32\u0e04\u0e32\u0
 
 
 def list_drivers(seed: int) -> Iterator[Subject]:
-    """Yield the hand-written subjects. Add one for each new operation on two growing inputs."""
+    """Yield the hand-written timing subjects. Add one for each new operation that takes two growing inputs."""
     for module, read in _READERS.items():
         yield Subject(module, partial(partial, read), draw_module_runs(module, seed))
 
@@ -63,13 +63,13 @@ def _guard(lines):
 
 
 def _prepare_echo(current_figure, text):
-    """The source has many lines, and the answer has the same words in one."""
+    """Prepare an echo check between a multi-line source and an answer with the same words on one line."""
     claims = list_claims(text, current_text=current_figure and text.replace(" 12 ", current_figure))
     return lambda: [*ParsedAnswer(text.replace("\n", ", "), "", "ann").find_matches(claims, WordCounts())]
 
 
 def _run_in_pieces(work, text):
-    """Small limits reveal at 4 KB what 1 MB would. The work stays in the measured thread."""
+    """Run with reduced limits, so that 4 KB behaves like 1 MB. The work stays in the measured thread."""
     with (
         mock.patch.multiple(comparison, _CHUNK_CHARACTERS=100, _THOROUGH_WORDS=10),
         mock.patch.object(long_answers, "SENTENCES_PER_WORD", 2),
@@ -78,7 +78,7 @@ def _run_in_pieces(work, text):
         steps = work(text)
         try:
             while True:
-                steps.send(None)  # No event loop is needed, and none is left broken when the cap ends the work.
+                steps.send(None)  # Avoid an event loop, which the CPU time cap could leave in a broken state.
         except StopIteration:
             pass
 
@@ -109,7 +109,7 @@ def _make_call_delta(fields, piece):
 
 
 def _prepare_stream(make_delta, text):
-    """The pieces are those of a list of objects, and every other one ends with a brace."""
+    """Prepare a stream of JSON fragments that form a list of objects, where every other one ends with a brace."""
     pieces = ['{"rows":[']
     for start in range(0, len(text), 32):
         pieces += [json.dumps(dict(enumerate(text[start : start + 32]))), ","]

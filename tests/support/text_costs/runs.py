@@ -8,7 +8,7 @@ from re import _compiler, _parser
 from typing import NamedTuple
 
 NUMBER = "§"
-"""In a unit, this becomes a new number each time, since equal sentences are often read only once."""
+"""A placeholder for a different number in each repetition, because identical sentences are often deduplicated."""
 _SERIALS = itertools.count(100_000)
 _LONGEST_UNIT = 200
 
@@ -20,7 +20,10 @@ class Run(NamedTuple):
     head: str = ""
 
     def make_text(self, length: int) -> str:
-        """Return a text that no cache knows. Its end is odd, since a pattern backtracks when it fails."""
+        """Return a unique text to defeat caches.
+
+        It has an unusual ending, because patterns backtrack when they fail.
+        """
         count = length // len(self.unit.replace(NUMBER, "10000"))
         if NUMBER in self.unit:
             body = "".join(self.unit.replace(NUMBER, str(10_000 + 7 * number)) for number in range(count))
@@ -37,11 +40,11 @@ JUNK = [
 
 
 def draw_runs(source: str | bytes, flags: int, seed: int) -> list[Run]:
-    """Return the runs for a pattern: whole matches with gaps between them, and runs for its loops."""
+    """Return repetitive inputs for a pattern: complete matches with gaps between them, and inputs for its loops."""
     chance = random.Random(f"{seed}{source!r}")
     try:
         nodes = _parser.parse(source if isinstance(source, str) else source.decode("latin-1"), flags & ~re.LOCALE)
-    except (re.error, ValueError):  # It is only a piece of a pattern.
+    except (re.error, ValueError):  # The string is only a pattern fragment.
         return []
 
     runs = [Run(gap + _draw_match(nodes, chance)) for gap in (" ", " ", " ", " ", "\n", "")]
@@ -51,7 +54,7 @@ def draw_runs(source: str | bytes, flags: int, seed: int) -> list[Run]:
 
 
 def _iterate_loops(nodes, head: str, chance: random.Random) -> Iterator[Run]:
-    """Yield for each loop of a parsed pattern a run that stays in it, and a run that enters it again and again."""
+    """For each loop in a parsed pattern, yield one input that stays in the loop and one that keeps re-entering it."""
     for code, value in nodes:
         if str(code).endswith("_REPEAT") and value[1] > 1:
             body = _draw_match(value[2], chance)

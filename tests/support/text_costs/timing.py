@@ -24,25 +24,25 @@ _RETRIES = 2
 
 
 class Subject(NamedTuple):
-    """Something to be timed. `prepare` turns a text into the call, and `runs` come from the subject's own code."""
+    """A function to time. `prepare` turns a text into a call, and `runs` are inputs derived from its source."""
 
     name: str
     prepare: Callable[[str], Callable[[], object]]
     runs: Sequence[Run]
     takes_junk: bool = True
     prefers_matches: bool = False
-    """Whether whole matches are tried first, because its own work begins where a pattern has matched."""
+    """Whether to try complete matches first, because the subject only does work after a pattern matches."""
 
 
 class _TooSlow(BaseException):
-    """The cap on CPU time is reached. `re` looks for signals while it matches."""
+    """Raised when the CPU time cap is reached. This can interrupt `re`, which checks for signals while matching."""
 
 
 def find_slow(subjects: Iterable[Subject], seed: int, most_runs: int) -> dict[str, str]:
-    """Return the first slow run of each subject that has one, with its times."""
+    """Return the first slow input and its timings for each subject that has one."""
     findings = {}
     for subject in subjects:
-        _measure(subject, Run("Caf\u00e9 12. "), 100, cap=30)  # Lists are loaded, and patterns compiled.
+        _measure(subject, Run("Caf\u00e9 12. "), 100, cap=30)  # Warm up: load word lists and compile patterns.
         for run in _choose_runs(subject, seed, most_runs):
             if growth := _find_growth(subject, run):
                 findings[subject.name] = f"{run!a}: {growth}"
@@ -51,7 +51,7 @@ def find_slow(subjects: Iterable[Subject], seed: int, most_runs: int) -> dict[st
 
 
 def _choose_runs(subject: Subject, seed: int, most_runs: int) -> list[Run]:
-    """Return up to `most_runs`: two thirds from the subject's own code, and the rest junk."""
+    """Return up to `most_runs` inputs: two thirds derived from the subject's source, and the rest generic junk."""
     chance = random.Random(f"{seed}{subject.name}")
     own = chance.sample(subject.runs, len(subject.runs))
     if subject.prefers_matches:
@@ -61,10 +61,10 @@ def _choose_runs(subject: Subject, seed: int, most_runs: int) -> list[Run]:
 
 
 def _find_growth(subject: Subject, run: Run) -> str:
-    """Return the times for two lengths if they are surely worse than linear, or else ""."""
+    """Return the timings for two input lengths if the growth is clearly superlinear, or "" otherwise."""
     length = _START
     short = _measure(subject, run, length, 2 * _SURE_SECONDS)
-    while short >= _SURE_SECONDS and length > _SHORTEST:  # It is already slow, so compare it with a shorter text.
+    while short >= _SURE_SECONDS and length > _SHORTEST:  # Already slow, so compare with a shorter input.
         length //= _GROWTH
         short = _measure(subject, run, length, 2 * _SURE_SECONDS)
 
@@ -97,7 +97,6 @@ def _has_slow_neighbour(subject: Subject, run: Run, length: int, short: float, l
 
 
 def _measure(subject: Subject, run: Run, length: int, cap: float = _CAP_SECONDS) -> float:
-    """Return the CPU seconds of one call."""
     call = subject.prepare(run.make_text(length))
     begun = time.thread_time()
     with suppress(_TooSlow), _cap_time(cap):

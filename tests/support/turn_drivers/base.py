@@ -1,4 +1,4 @@
-"""What a driver does, and the scripted model behind it."""
+"""The driver interface, and the scripted model that drivers call."""
 
 CALL = object()
 """The reply that calls the tool `track`, which returns `RESULT`."""
@@ -31,11 +31,11 @@ class Driver:
     notes = {}
     user, agent, conversation = "ann", "assistant", "chat"
     timezone = None
-    """The person's zone. A test may change it between turns."""
+    """The user's time zone. A test may change it between turns."""
     fixtures = ()
-    """The names of the suite's fixtures that the constructor takes, too."""
+    """The names of additional fixtures to pass to the constructor."""
     published = 0
-    """The number of writes that bypassed the service's bus, where the test counts all others."""
+    """The number of writes that bypassed the command bus, which is where the test counts all other writes."""
 
     def __init__(self, memory, folder, script):
         """`memory` has `folder` open."""
@@ -44,19 +44,19 @@ class Driver:
         self.script = script
 
     def ask(self, *texts):
-        """Send the person's messages, and run the turn to its end. The model's ConnectionError is passed on."""
+        """Send the user's messages, and run the turn to completion. A ConnectionError from the model propagates."""
         raise NotImplementedError
 
     def ask_blocked(self, text):
-        """Send a message that a guard stops before the model is asked."""
+        """Send a message that a guardrail blocks before the model is called."""
         raise NotImplementedError
 
     def retry(self):
-        """Repeat the turn whose model has failed."""
+        """Retry the turn whose model call failed."""
         raise NotImplementedError
 
     def regenerate(self):
-        """Have the last question answered again."""
+        """Regenerate the answer to the last question."""
         raise NotImplementedError
 
     def edit(self, text):

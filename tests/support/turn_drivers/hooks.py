@@ -49,7 +49,7 @@ class HooksDriver(Driver):
         for number, text in enumerate(texts):
             turn += [text, self._program.block(text, during_turn=number > 0)]
             self._program.write_step("user", promptId=self._program.turn, message={"content": text})
-            if number < len(texts) - 1:  # The next prompt is typed while the model works.
+            if number < len(texts) - 1:  # The user types the next prompt while the model is working.
                 self._program.write_step("assistant", message={})
         while (reply := self.script.answer(self._turns)) is CALL:
             pass

@@ -50,7 +50,7 @@ class OpenAIDriver(Driver):
     def ask(self, *texts, guardrails=()):
         session = self._open_session()
         tool = function_tool(lambda: RESULT, name_override="track")
-        # A guardrail beside the model is the SDK's default, and makes each question pending.
+        # By default, the SDK runs guardrails in parallel with the model, which makes every question pending.
         guardrails = guardrails or [InputGuardrail(lambda *_: GuardrailFunctionOutput(None, tripwire_triggered=False))]
         agent = Agent(name="Shop", model=ScriptedModel(self.script), tools=[tool], input_guardrails=guardrails)
         config = session.recall(RunConfig(tracing_disabled=True), timezone=lambda context: context["zone"])

@@ -1,4 +1,4 @@
-"""Turns of an agent that reads through a server and writes only events, here to `POST /commands` of a folder."""
+"""Turns of an agent that reads through a server, and writes only by posting events to `/commands`."""
 
 import json
 import uuid
@@ -46,7 +46,7 @@ class PublishingDriver(Driver):
         prompt = [context.text, *(message.text for message in self._talk.messages(withdrawn=False))]
         for event_id, text in self._questions.items():
             self._publish(event_id, {"role": "user", "content": text})
-        # Only the test waits: its user may act on the question while the model writes.
+        # A real agent would not wait here, but the test may modify the question while the model is generating.
         until(lambda: question in [message.text for message in self._talk.messages()])
 
         link = {"question": key, "given": [{"id": item.id, "version": item.version} for item in context.items]}
@@ -56,7 +56,7 @@ class PublishingDriver(Driver):
             self._publish(f"{call_id}-result", {"role": "tool", "tool_call_id": call_id, "content": RESULT}, **link)
         self._publish(f"{key}-answer", {"role": "assistant", "content": reply, "metadata": {"turn": key}}, **link)
 
-        # The test also reads at once.
+        # Wait for the answer, because the test reads it immediately.
         answers = until(lambda: [message for message in self._talk.messages() if message.metadata == {"turn": key}])
         self._question_id = answers[0].question
 

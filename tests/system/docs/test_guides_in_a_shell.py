@@ -152,7 +152,7 @@ def test_examples_in_the_monitoring_guide_work(monkeypatch):
     settings = find_block("operate/monitoring.md", "LOG_FORMAT") + find_block("operate/console.md", "CONSOLE=")
 
     with start_command(" ".join([*settings.replace("export ", "").split(), serve])) as lines:
-        wait_for_line(lines, "search is ready, after")  # The log reports readiness earlier than this line.
+        wait_for_line(lines, "search is ready, after")  # The log prints "search is ready" earlier.
         for session in read_programs("operate/monitoring.md", "console"):
             for block in split_session(session.replace("8080", os.environ["MNEMOLOG_PORT"])):
                 Terminal(monkeypatch).run(block)

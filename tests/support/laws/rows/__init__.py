@@ -1,7 +1,7 @@
-"""What can happen in a story. Each public function of these modules is a row: `delete_chat` is "delete chat".
+"""The actions, or *rows*, of a story. Each public function in these modules is one: `delete_chat` is "delete chat".
 
-A row makes its calls, and then tells `story.expect` what they mean. One with a second parameter is aimed at each thing
-of a story in turn.
+An action makes its calls, and then declares their expected effects on `story.expect`. If it has a second parameter, it
+is applied to each of the story's items in turn.
 """
 
 import inspect
@@ -33,9 +33,9 @@ OPERATIONS = _list_rows(events, follow_ups, late_writes, memories, removals, peo
 WORLD = _list_rows(world)
 ROWS = THINGS | OPERATIONS | WORLD
 MAKERS = {*THINGS, *_list_rows(follow_ups), "reword", "edit"}
-"""The rows that make a thing, at which later steps can aim."""
+"""The actions that create an item, which later steps can target."""
 CASCADING = {"delete question", "delete answer", "erase word", "regenerate", "edit", "edit and take back"}
-"""The rows that name one message, and may reach others of its chat. Pairs also aim them at a thing's neighbour."""
+"""Actions that target one message but may affect others in its chat. They are also tried on a neighbouring item."""
 
 
 def is_aimed(name: str) -> bool:

@@ -1,4 +1,4 @@
-"""What a program does with the events of a session. Each event has a session of its own, named after its topic."""
+"""Actions on session events. Each event has its own session, named after its topic."""
 
 from tests.support.laws.oracle import View
 from tests.support.laws.story import need

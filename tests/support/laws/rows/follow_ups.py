@@ -1,4 +1,4 @@
-"""The user comes back to a thing, in a new chat."""
+"""Actions in which the user returns to an earlier topic in a new chat."""
 
 from tests.support.laws.oracle import View
 from tests.support.laws.story import EVERYTHING, call_tool, need
@@ -12,7 +12,7 @@ def correct(story, thing):
     correction = _follow_up(story, thing, "correction")
     _teach(story, correction, correction.text)
 
-    if is_tagged:  # Learning replaces no memory that a program has tagged.
+    if is_tagged:  # Learning never replaces a memory that a program has tagged.
         story.expect.has(thing.fact, View.LIST)
     else:
         story.expect.gone(thing.fact, View.CURRENT)
@@ -35,7 +35,7 @@ def end_wish(story, thing):
     _teach(story, request, f"Call my {thing.topic} anything, {request.fact}.")
 
     story.expect.gone(thing.fact, View.CURRENT)
-    if thing.reply in story.shown["whole context"]:  # A wish is no secret, so its turn stays.
+    if thing.reply in story.shown["whole context"]:  # Ending an instruction does not hide its turn.
         story.expect.has(thing.reply, View.PAST)
 
 
@@ -87,14 +87,14 @@ def look_up(story, thing):
 
 
 def search_with_tool(story, thing):
-    """Answer from a tool of the program's own, which returns the hits of a search."""
+    """Answer using an application-defined tool that returns search hits."""
     need(not thing.is_shared and story.need_memory(thing))
 
     def search(query):
         return [hit for hit in story.me.search(query, agent=story.agent) if str(thing.fact) in hit.text]
 
     _ask_with_tool(story, thing, "search", {"search": search})
-    story.expect.may_change([thing], View.STORE)  # A hit has metadata, too.
+    story.expect.may_change([thing], View.STORE)  # Search hits also include metadata.
 
 
 def _ask_with_tool(story, thing, name, tools):
@@ -104,7 +104,8 @@ def _ask_with_tool(story, thing, name, tools):
         has_result = turn.messages[-1]["role"] == "tool"
         return _answer(turn, thing) if has_result else call_tool(echo, name, query=f"my {thing.topic}")
 
-    # The fact must come from the tool, unless it is pinned. With a budget, even a greeting gets all memories.
+    # Use a zero budget so that the fact can only come from the tool, unless it is pinned. With any budget, even a
+    # greeting recalls all memories.
     pins = story.memory.list(**story.name_owner(thing), pinned=True)
     budget = 1_000 if any(str(thing.fact) in entry.text for entry in pins) else 0
     story.take_turn(echo, f"Hello {echo.fact}!", lambda turn: list(turn.stream(ask_model, tools)), budget=budget)
@@ -122,6 +123,6 @@ def _answer(turn, thing):
 
 
 def _expect_copy(story, thing):
-    """Allow for a new message with the thing's fact, which nobody has marked as private."""
+    """Allow a new message that repeats the item's fact and is not marked as private."""
     story.expect.lift(lambda ban: ban.word == thing.fact and ban.views is View.PUBLIC)
     story.expect.may_change_at((thing.fact, view) for view in View.MESSAGES | View.STORE | View.PUBLIC)

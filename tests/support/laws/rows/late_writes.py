@@ -1,4 +1,4 @@
-"""Effects that appear days or months later: a neighbour's key, a late reply, a long chat. See `world.py`."""
+"""Actions whose effects appear days or months later: key reuse, late replies and long chats. See `world.py`."""
 
 from mnemolog import TurnEvent
 from tests.support.laws.oracle import View
@@ -7,12 +7,12 @@ from tests.support.neighbours import find_neighbour
 
 
 def forget_neighbour(story):
-    """Let another user of the same slot publish under a key, and be forgotten."""
+    """Publish with an idempotency key as another user in the same slot, then erase that user."""
     neighbour = find_neighbour("local", story.agent, story.user)
     key = f"{story.agent} {story.label}"
     messages = [{"role": "user", "text": "Hello!"}]
     story.publish(TurnEvent(user=neighbour, agent=story.agent, conversation="home", messages=messages), key)
-    story.memory.forget(user=neighbour, receipt=True)  # The eraser's last fact must not come days later.
+    story.memory.forget(user=neighbour, receipt=True)  # Finish the erasure before the clock advances.
     story.spent_key = key
 
 
@@ -25,7 +25,7 @@ def begin_history(story):
 
 
 def continue_history(story):
-    """Sync an answer that repeats the history's first message. The answer stands even if that message has expired."""
+    """Sync an answer that quotes the history's first message. It must be kept even if that message has expired."""
     (first,) = need(story.history)
     need(story.has_history_expired or story.is_history_stored())
     thing = story.add_thing(chat=first["ref"])
@@ -45,8 +45,8 @@ def begin_reply(story):
 
 
 def publish_reply(story):
-    """Publish the reply that was begun. It stands, unless somebody has erased one of its sources."""
-    need(story.given and "move" not in story.rows.values())  # A copy has ids of its own.
+    """Publish the pending reply. It must be kept unless one of its sources was erased."""
+    need(story.given and "move" not in story.rows.values())  # An import assigns new ids.
     thing = story.add_thing(chat=f"late {story.label}")
     messages = [{"role": "user", "text": thing.text}, {"role": "assistant", "text": thing.answer}]
     story.publish(TurnEvent(**story.name_owner(thing), conversation=thing.chat, messages=messages, given=story.given))

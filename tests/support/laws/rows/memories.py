@@ -1,4 +1,4 @@
-"""Learning, and what a user decides about a memory."""
+"""Actions for learning, and for a user's changes to a memory."""
 
 from contextlib import suppress
 
@@ -14,7 +14,7 @@ def learn(story):
 
 
 def learn_again(story):
-    """Read what has become unread in a chat that was learned, as background learning would."""
+    """Learn from the unread messages of a previously learned chat, as the background worker would."""
     need("home" in story.last_learned and story.chat("home").messages())
     need(story.expect.is_learning_due or story.chat("home").estimate_learning().messages)
     story.learn("home")
@@ -69,7 +69,7 @@ def delete_retired_memory(story, thing):
 
 
 def _remove(story, thing, remove, views):
-    """Remove a thing's memory. The messages that say the same stay."""
+    """Remove an item's memory, but keep the messages that state the same fact."""
     entry = story.need_memory(thing)
     story.send_twice(lambda: remove(entry.id))
 

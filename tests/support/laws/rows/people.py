@@ -1,4 +1,4 @@
-"""What an operator does with all of a user's data."""
+"""Operator actions that affect all of a user's data."""
 
 from mnemolog.domain.chat.refs import list_marked_messages
 from tests.support.laws.oracle import Law, View, under
@@ -30,11 +30,11 @@ def move(story):
     story.user += " moved"
     story.send_twice(lambda: story.memory.import_person(export, user=story.user))
 
-    if "rehearse move" in story.rows.values():  # An import erases nothing, so it only withdraws a replaced answer.
+    if "rehearse move" in story.rows.values():  # An import only withdraws a replaced answer, never erases it.
         for ban in story.expect.lift(lambda ban: ban.views is View.STORE):
             story.expect.may_change_at([(ban.word, View.STORE)])
     story.end_retries()
-    story.undos.clear()  # The copy has ids of its own.
+    story.undos.clear()  # An import assigns new ids.
 
 
 def _disguise_missing_messages(export):

@@ -1,4 +1,4 @@
-"""Erasing, undoing and replacing what was said."""
+"""Actions that erase, undo or replace messages."""
 
 from tests.support.laws.oracle import View
 from tests.support.laws.readers import READERS
@@ -49,7 +49,7 @@ def erase_statement(story, thing):
 
 
 def erase_call(story, thing):
-    """Erase a call, but not its question. The model must still learn that some tool has run."""
+    """Erase a tool call but not its question. The prompt must still show that a tool was run."""
     need(story.expect.tools.get(thing.tool) in {"home", "session"} and not story.need_question(thing).withdrawn)
     story.send_twice(story.me.plan_erasure(containing=str(thing.tool)).apply)
 
@@ -65,7 +65,7 @@ def _erase(story, thing, **selection):
     need(plan.items)
     story.send_twice(plan.apply)
 
-    story.expect.may_hide_tools([thing])  # The call goes together with its question.
+    story.expect.may_hide_tools([thing])  # Erasing a question also erases its tool call.
     for related in story.list_related(thing):
         story.expect.may_unlearn(story.list_things(related.chat))
     _expect_taken(story, [thing], View.ALL, with_copies=not thing.is_shared)
@@ -89,7 +89,7 @@ def undo_since(story, thing):
     """Undo the end of the chat "home". This also removes what was learned while reading that part."""
     things = need(story.list_things("home", since=thing.label))
     need(things != story.list_things("home"))
-    need("move" not in story.rows.values())  # By `since`, an undo cannot tell imported writes apart.
+    need("move" not in story.rows.values())  # `since` cannot distinguish between imported writes.
     _undo(story, things, conversation="home", since=story.need_question(thing).created)
     if story.last_learned.get("home", "") >= things[0].label:
         story.expect.may_unlearn(story.list_things("home"))
@@ -102,16 +102,16 @@ def undo_memory(story, thing):
 
 def _undo(story, things, **selection):
     plan = story.memory.undo(user=story.name_owner(things[0])["user"], **selection)
-    need(plan.changes)  # Otherwise it is an earlier undo again, and one reversal ends both.
+    need(plan.changes)  # An empty plan would only repeat an earlier undo, and share its reversal.
     story.send_twice(plan.apply)
     story.undos.append(AppliedUndo(plan.id, story.label, things[0], story.shown["context"]))
 
-    # An undone edit gives back what it had abandoned. The row "edit and take back" checks that all of it returns.
+    # Undoing an edit restores the abandoned turns. The "edit and take back" action checks that all of them return.
     for thing in things:
         if story.rows[thing.label] == "edit":
             story.expect.may_change_at(story.expect.list_changes(thing.label))
 
-    # What an undone correction or request had removed is recalled again, if its message still exists.
+    # Undoing a correction or a forget request makes the original fact recallable again, if its message still exists.
     decisions = {thing.label for thing in things if thing.role != "memory"}
     for ban in story.expect.lift(lambda ban: ban.cause in decisions):
         if ban.word in story.shown["messages"] and View.CONTEXT in ban.views:
@@ -122,7 +122,7 @@ def _undo(story, things, **selection):
 def reverse_undo(story):
     undo = need(story.undos)[-1]
     taken = {ban.word for ban in story.expect.bans if ban.cause == undo.label}
-    need(undo.thing.is_shared or taken & story.shown["export"])  # It may be rejected once all its data is erased.
+    need(undo.thing.is_shared or taken & story.shown["export"])  # Reversing a fully erased undo may fail.
     story.undos.pop()
     story.send_twice(story.memory.undo(of=undo.id, user=story.name_owner(undo.thing)["user"]).apply)
 
@@ -137,7 +137,7 @@ def reverse_undo(story):
 
 
 def regenerate(story, thing):
-    need(thing.chat != "thread")  # LangChain changes its history by itself.
+    need(thing.chat != "thread")  # LangChain manages its own history.
     story.chat(thing.chat).regenerate(story.need_answer(thing).id).finish("Very well.")
     story.expect.gone(thing.reply, View.MODELS)
     if not story.expect.is_held:
@@ -187,7 +187,7 @@ def _expect_turns_taken(story, things, views, *, with_copies):
 
 
 def _expect_taken(story, things, views, *, with_copies):
-    """Promise that the facts of these things are gone. Their *copies* are in echoes, and in the arguments of calls."""
+    """Expect these items' facts to be removed. `with_copies` includes copies in echoes and tool call arguments."""
     for thing in things:
         related = story.list_related(thing)
         story.expect.may_change(related, views)
@@ -198,6 +198,6 @@ def _expect_taken(story, things, views, *, with_copies):
         is_in_call = thing.tool in story.expect.tools and not with_copies
         story.expect.gone(thing.fact, View.RECALL if is_in_call else views)
 
-    # What the things had replaced may return, but erasing a request to forget does not reverse it.
+    # Facts that these items replaced may reappear, but erasing a forget request does not reverse it.
     ended = {thing.label for thing in things if thing.role != "retraction" or views is not View.ALL}
     story.expect.lift(lambda ban: ban.cause in ended)

@@ -1,4 +1,4 @@
-"""Rows that promise nothing, because they must change nothing."""
+"""Actions that declare no expectations, because they must not change anything."""
 
 from tests.support.laws import adapters
 from tests.support.laws.oracle import Law, under

@@ -1,4 +1,4 @@
-"""Rows that create a user's data."""
+"""Actions that create a user's data."""
 
 import json
 from contextlib import suppress
@@ -36,7 +36,7 @@ def stopped(story):
 
 
 def blocked(story):
-    """Ask a question that a guard never accepts."""
+    """Ask a question that is blocked by a guardrail."""
     thing = story.add_thing(chat="home")
     story.chat("home").begin_turn(thing.text, pending=True)
     story.expect.never(thing.fact, View.MODELS)
@@ -70,7 +70,7 @@ def published(story):
 
 
 def synced(story):
-    """Hand over a history that the program keeps for itself."""
+    """Sync a history that is managed by the application."""
     thing = story.add_thing(chat=f"synced {story.label}")
     history = [
         {"role": "user", "text": thing.text, "ref": "1"},
@@ -89,7 +89,7 @@ def learned(story):
 
 
 def learned_at_length(story):
-    """Teach a memory of which an answer repeats only a small part."""
+    """Learn a long memory, so that an answer quotes only a small part of it."""
     thing = story.add_thing(chat="home")
     _teach(story, thing, f"My {thing.topic} is {thing.fact} from the windy northern harbour beyond seven hills.")
 
@@ -101,12 +101,12 @@ def wished(story):
 
 
 def confided(story):
-    """Mark a message with a key that its memories copy, by the setting `learn_metadata`."""
+    """Tag a message with a metadata key that `learn_metadata` copies to its memories."""
     _teach_in_private(story, "private")
 
 
 def marked(story):
-    """Mark a message with a key that its memories lack."""
+    """Tag a message with a metadata key that is not copied to its memories."""
     _teach_in_private(story, "sensitive")
 
 
@@ -165,7 +165,7 @@ def imported(story):
 
 
 def imported_procedure(story):
-    """Share a page whose fact is in a step. The pin lets it reach every reader, whatever the question."""
+    """Import a shared page with the fact in one of its steps, and pin it so that every reader sees it."""
     thing = story.add_thing("memory", is_shared=True)
     _import_page(story, thing, f"<Steps>\n<Step>\nListen.\n</Step>\n<Step>\n{thing.text}\n</Step>\n</Steps>\n")
     story.memory.update(story.need_memory(thing).id, pinned=True)
@@ -217,7 +217,7 @@ def paid_by_run(story):
 
 
 def waiting(story):
-    """Leave a call waiting for its approval, behind an interim answer."""
+    """Leave a tool call waiting for approval, followed by an interim answer."""
     thing = story.add_thing(chat="home")
 
     def pay(to, idempotency_key):
@@ -229,7 +229,7 @@ def waiting(story):
         turn.finish(thing.answer)
 
     story.take_turn(thing, thing.text, respond)
-    story.expect.has_run(thing)  # Prompts show a waiting call, too.
+    story.expect.has_run(thing)  # Prompts also show calls that await approval.
 
 
 def paid_in_session(story):
@@ -261,7 +261,7 @@ def _pay(to: str):
 
 
 def recorded(story):
-    """Add an agent's own event."""
+    """Add a session event as an agent."""
     _record(story, lambda session, event, key: session.add(**event, idempotency_key=key))
 
 
@@ -302,7 +302,7 @@ def _record(story, append):
     thing = story.add_thing("event")
 
     def request():
-        with suppress(NotFound):  # The retry of an erased event says so.
+        with suppress(NotFound):  # Retrying an erased event raises NotFound.
             session = story.me.session(thing.topic, agent=story.agent)
             append(session, {"type": "noted", "body": {"text": thing.text}}, f"{story.user} {thing.label}")
 

@@ -1,4 +1,4 @@
-"""Events that affect a whole store. Each happens once, when all of the store's stories are waiting for it."""
+"""Events that affect a whole store. Each runs once, when all stories on that store have reached it."""
 
 from functools import partial
 
@@ -7,11 +7,14 @@ from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.laws.oracle import Law, View, under
 
 _WRITES = {"edit", "correct", "end wish", "reword", "unpin"}
-"""Rows that remove something with an ordinary write, which no erasure list records."""
+"""Actions that remove data through an ordinary write, which the erasure list does not record."""
 
 
 def reuse_key_after_days(story):
-    """Let days pass, and publish under a neighbour's key, if any. This is one step, as readers keep a slot busy."""
+    """Advance the clock by days, then publish with the erased neighbour's key, if any.
+
+    Both happen in one step, because the readers would otherwise keep the slot active.
+    """
     yield partial(story.store.pass_days, 3)
     story.end_retries()
     if not story.spent_key:
@@ -58,7 +61,7 @@ def memories_expire(story):
     expired = [thing for thing in story.things if thing.is_shared or not story.expect.is_held]
     story.expect.may_change(expired, View.RECALL | View.STORE)
     for thing in expired:
-        # A shared memory is in no user's list, and a hold may keep it.
+        # Shared memories do not appear in any user's list, and a hold may keep them from expiring.
         is_free_rule = thing.is_shared and not story.expect.is_held
         if thing.fact in story.shown["small talk" if is_free_rule else "list"]:
             story.expect.gone(thing.fact, View.MEMORIES)
@@ -84,16 +87,19 @@ def back_up(story):
 
 @under(Law.COPY)
 def restore_backup(story):
-    """Lose the writes since the backup. What was erased, undone, retired or forgotten since then stays away."""
+    """Restore the backup, losing later writes.
+
+    Anything erased, undone, retired or forgotten since then stays removed.
+    """
     yield story.store.restore
-    story.given = []  # Its sources may be lost.
-    if story.backup is None:  # The store has made one just now.
+    story.given = []  # The pending reply's sources may have been lost.
+    if story.backup is None:  # The store has only just made a backup, so nothing is lost.
         return
 
     label, user = story.backup
     if user != story.user or story.history_label > label:  # The backup lacks the synced history.
         story.history = []
-    if user != story.user:  # The move is lost, too, and so is all that was done to the copy.
+    if user != story.user:  # The import and all later changes to the copy are lost too.
         story.user = user
         story.expect.lift(lambda ban: ban.cause > label)
 
