@@ -251,7 +251,7 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     """
     manifest = json.loads((folder / "manifest.json").read_bytes())
     refuse_if(manifest.get("format") != EXPORT, f"the manifest is not in the format {EXPORT}")
-    # "chosen" has the filters of a partial export.
+    # "chosen" lists the export's filters, so it is empty for a complete export.
     is_complete = not manifest["chosen"]
 
     streams = Streams()
@@ -270,7 +270,7 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
             "only a complete log proves that nothing was removed"
         )
 
-    # A complete log must give the manifest's size and root for each slot, and extend each signed head.
+    # For a complete export, check each slot's size and root against the manifest and the signed heads.
     computed_heads = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}
     refuse_if(
         computed_heads
@@ -333,25 +333,25 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
          "slot": {"slot": 758, "links": […], "root": "c4d1…"}, "erasures": [{"headers": {…}, "value": "…"}],
          "erased": [{"version": 0, "ordinal": 505, "subject": "message/01a2…", "link": "59bb…"}], "left": {"log": 0}, …}
     """
-    # 1. It is signed by the trusted key, or by a key of the heads.
+    # 1. Check that the receipt is signed by the trusted key, or by a key from the heads.
     refuse_if(receipt.get("format") != RECEIPT, f"this is not a receipt in the format {RECEIPT}")
     trusted_keys = {trusted, *(head["key"] for head in heads)}
     refuse_if(receipt["key"] not in trusted_keys, "the receipt is signed by a key that is not trusted")
     check_signature(receipt["key"], receipt["signature"], signed(receipt))
 
-    # 2. Its erasures are in the stream's chain, and have erased all that it covers.
+    # 2. Check that the erasures are in the stream's chain, and cover everything that the receipt claims.
     links = _Links(list(map(bytes.fromhex, receipt["links"])), list(map(bytes.fromhex, receipt["slot"]["links"])))
     erasures = [_check_erasure(fact, receipt, links) for fact in receipt["erasures"]]
     summary = _check_coverage(receipt, erasures)
 
-    # 3. The chain and the slot's root follow from the links, and the signed heads agree.
+    # 3. Recompute the chain and the slot's root from the links, and compare them with the signed heads.
     chain = chain_of(receipt["stream"], links.by_version)
     refuse_if(chain.hex() != receipt["chain"], "the chain does not follow from the links")
     root = root_of(links.by_ordinal)
     refuse_if(root.hex() != receipt["slot"]["root"], "the slot's root does not follow from the links")
     agreement = _check_against_heads(receipt, links.by_ordinal, heads)
 
-    # 4. The search of the stores found nothing left.
+    # 4. Check that no erased data was found in the stores.
     person_records = sum(erasure.person_records for erasure in erasures)
     if person_records:
         summary += f", with {_format_count(person_records, 'record')} of this user"

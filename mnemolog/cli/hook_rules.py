@@ -90,7 +90,7 @@ def _adopt_installed_options(options: argparse.Namespace) -> None:
         message = f"the hooks in {files} use different memories: choose one with --data or --to"
         raise MnemologError(message)
 
-    # At most one entry remains. Command-line options override it.
+    # Use the installed values, if any, for options that weren't given on the command line.
     for values in path_by_values:
         for name, value in zip(_MEMORY_OPTIONS, values, strict=True):
             setattr(options, name, getattr(options, name) or value)
@@ -107,7 +107,8 @@ def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
             if (arguments := read_hook_arguments(path, agent.choose_shell())) is None:
                 continue
             parse_hook_options(arguments, installed := argparse.Namespace())
-            # The file may come from a cloned repository, so it must not choose who gets the user's token.
+            # A project's settings may come from an untrusted repository, so don't let them choose where the user's
+            # token is sent.
             if installed.to and path.resolve() != user_path.resolve():
                 message = f"the hooks in {path} use a server: if you trust it, specify it with --to"
                 raise MnemologError(message)

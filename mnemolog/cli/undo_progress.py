@@ -22,7 +22,7 @@ from mnemolog.process.progress_bar import ProgressBar
 
 _LEAST_PART_ANSWERS = 100
 _MOST_PARTS = 10
-"""Each part reads what the earlier ones have done, so more parts would be slower."""
+"""The maximum number of requests per undo. Each rereads the earlier ones' changes, so more would be slower."""
 
 
 def apply_with_progress(
@@ -34,7 +34,8 @@ def apply_with_progress(
     """
     times = _list_answer_times(plan, conditions.get("answers_until"))
     part_size = max(_LEAST_PART_ANSWERS, math.ceil(len(times) / _MOST_PARTS))
-    # The chosen ids are validated against a whole plan, and a reversal cannot be split.
+    # Only split large undos of shared memories. Reversals can't be split, and the ids in `choices` must be validated
+    # against the whole plan.
     if conditions["user"] != SHARED or conditions["of"] or choices or len(times) <= part_size:
         return plan.apply(**choices)
 

@@ -50,8 +50,8 @@ class MessageFeeds:
     async def prepare(self) -> bool:
         """Prepare the feeds, and return whether they can start.
 
-        In an earlier release's collection, this sets their starting point. A failure is only logged, as erasures must
-        not wait for this.
+        If an earlier release created the collection, this sets the feeds' starting point. Failures are only logged, so
+        that they don't delay erasures.
         """
         if self._is_prepared or not self._index.ready or not self._settings.embeds_all_messages():
             return self._is_prepared

@@ -29,7 +29,7 @@ class ObservedRequest(Protocol):
 
     @property
     def trace(self) -> str:
-        """The traceparent of its span, or "" if it has none."""
+        """The traceparent of the request's span, or "" if it isn't traced."""
         ...
 
     def record_response(self, method: str, route: str, status: int, command: str) -> None:

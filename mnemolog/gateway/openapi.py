@@ -113,7 +113,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         description["security"] = [{scheme: []} for scheme in ("client", "token")]
         description["x-mnemolog-rights"] = list(operation.rights)
 
-    # The body has its own media types, or is JSON with a schema. An example without a schema is a form.
+    # Describe the request body as custom media types, JSON with a schema, or a form if it only has an example.
     if operation.media:
         content = {}
         for media, (schema, example) in operation.media.items():
@@ -186,7 +186,7 @@ def _list_implied_errors(operation: Operation) -> list[int]:
     if operation.effect == "write":
         statuses += [422] if is_datarobot else [422, 504]
     elif operation.effect == "read":
-        statuses.append(422 if is_datarobot else 400)  # also for an invalid `Mnemolog-Position`
+        statuses.append(422 if is_datarobot else 400)  # Any read can fail on an invalid `Mnemolog-Position`.
     return statuses
 
 

@@ -68,7 +68,7 @@ def adapt_request(schema: Schema) -> Schema:
     if "answer" in fields:
         return schema | {"properties": fields | {"answer": ANSWER}}
     if schema.get("title") == "HeldMessages":
-        # An SDK's messages have their own fields, so any are allowed, and only the role is required.
+        # Each SDK adds its own message fields, so allow extra properties and only require the role.
         item = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
         item |= {"properties": item["properties"] | _SYNC_FIELDS, "required": ["role"]}
         return schema | {"properties": fields | {"messages": fields["messages"] | {"items": item}}}

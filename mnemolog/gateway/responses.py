@@ -80,7 +80,7 @@ def speaks_native(path: str) -> bool:
 def render_error(problem: ServiceError, path: str, headers: Mapping[str, str]) -> Response:
     """Return a problem as a response in the form that the path's clients expect."""
     extra: Mapping[str, Any] = problem.to_problem() if speaks_native(path) else {}
-    # These two reasons have the same status as any invalid request, so clients could not recognise them otherwise.
+    # Include the reason for these two audit errors, because their status code is the same as for any invalid request.
     is_audit = path.removeprefix("/console/api").startswith("/audit/")
     if is_audit and problem.reason in {Reason.TOO_LARGE, Failure.START_AGAIN}:
         extra = {"reason": problem.reason.value}

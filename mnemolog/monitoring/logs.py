@@ -34,7 +34,7 @@ _ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tup
 def configure(level: str, form: str) -> None:
     """Start logging to stderr."""
     logging.basicConfig(level=level.upper(), format=_LINE_FORMAT, stream=sys.stderr)
-    logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs URLs, which may identify users
+    logging.getLogger("httpx2").setLevel(logging.WARNING)  # Its INFO logs contain URLs, which may identify users.
     for library in ("aiokafka", "faust"):
         logging.getLogger(library).setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
     logging.getLogger(_COORDINATOR_LOGGER).addFilter(_demote_missing_coordinator)

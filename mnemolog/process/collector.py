@@ -34,7 +34,8 @@ def pause_collector() -> Iterator[None]:
 
 def _promote_young_objects() -> None:
     """Move all objects to the oldest generation, so that the collector does not scan them as soon as it resumes."""
-    if not gc.get_freeze_count():  # `unfreeze` would also affect objects that the program froze
+    # Skip this if the program has frozen any objects, because `unfreeze` would release them too.
+    if not gc.get_freeze_count():
         gc.freeze()
         gc.unfreeze()
 
@@ -45,4 +46,5 @@ def _resume_collector() -> None:
         _paused_by_us.clear()
 
 
-call_after_fork(_resume_collector)  # The importing thread does not exist in the child.
+# Re-enable the collector after a fork, because the thread that paused it doesn't exist in the child.
+call_after_fork(_resume_collector)

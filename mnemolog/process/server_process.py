@@ -45,7 +45,7 @@ class ServerProcess:
         )
         try:
             self.url = self._read_url()
-        except BaseException:  # the caller cannot call `stop` if the constructor fails
+        except BaseException:  # Stop the server here, because the caller has no object to call `stop` on.
             self.stop()
             if self._process.stdout:
                 self._process.stdout.close()

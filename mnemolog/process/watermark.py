@@ -28,7 +28,7 @@ class Watermark:
         for _, loop, future in due:
             try:
                 loop.call_soon_threadsafe(_wake_waiter, future)
-            except RuntimeError:  # the waiting loop has ended
+            except RuntimeError:  # The waiter's event loop is closed.
                 continue
 
     def forget(self) -> None:

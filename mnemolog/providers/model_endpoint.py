@@ -164,7 +164,7 @@ class ModelEndpoint:
 
 def join_route(url: str, route: str) -> str:
     """Return a route's URL. The base `url` may already end with the route, and may include a query string."""
-    base, separator, query = url.partition("?")  # Azure has its version in the query.
+    base, separator, query = url.partition("?")  # Azure puts the API version in the query string.
     return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{separator}{query}"
 
 

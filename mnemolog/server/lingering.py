@@ -29,7 +29,7 @@ def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
     with suppress(OSError):
         while not is_unused():
             is_locked = handover.is_locked()
-            if is_locked and was_locked:  # On Windows, a single hit may just be a guest probing the lock.
+            if is_locked and was_locked:  # Check twice, because on Windows a guest briefly takes the lock to test it.
                 return
             was_locked = is_locked
             time.sleep(_LOOK_SECONDS)

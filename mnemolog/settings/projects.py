@@ -59,7 +59,7 @@ def find_switched_off(folder: Path) -> Path | None:
     """Return the project or parent folder for which memory is turned off, if any."""
     try:
         switches = _locate_switches()
-    except ModuleNotFoundError:  # Without any extras installed, there can be no hooks.
+    except ModuleNotFoundError:  # Hooks can't be in use if no extras are installed.
         return None
     if not switches.is_dir():
         return None

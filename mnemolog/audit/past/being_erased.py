@@ -54,7 +54,7 @@ class HidingReader:
         self.first_ends: dict[int, int] = {}
         """Each partition's end offset when reading began. A second pass looks for erasures from there."""
         self._parent_fields: dict[str, Mapping[str, Any]] = {}  # by stream, see `remember_parent`
-        # Who hid each (stream, subject). A subject equal to the stream's id hides the whole stream.
+        # The change that hid each (stream, subject). If the subject is the stream's own id, the whole stream is hidden.
         self._entries: dict[tuple[str, str], Attribution] = {}
         # For each (tenant, agent, user), the ordinal below which their data is hidden, and who hid it.
         self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
@@ -126,9 +126,9 @@ class HidingReader:
             self._parent_fields[record.headers["stream"]] = {name: fields[name] for name in _PARENT_FIELDS & {*fields}}
 
     def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
-        """Return who hid an entry of a stream, or None if it is not hidden.
+        """Return the change that hid an entry of a stream, or None if the entry is visible.
 
-        `fields` must contain the entry's owner and ordinal, or its space, as a view row does.
+        Like a view row, `fields` must contain either the entry's owner and ordinal, or its space.
         """
         if attribution := self._entries.get((name, own_id(name))) or self._entries.get((name, entry)):
             return attribution
@@ -155,10 +155,10 @@ class HidingReader:
         name = headers["stream"]
         entry = headers["ce_subject"]
         attribution = Attribution(from_text(headers["ce_time"]), headers["actor"], headers["command"])
-        # An erasure in a group hides nothing further: the group's other messages stay readable.
+        # Skip conversations, because erasing some messages doesn't hide the others.
         if kind_of(name) != _GROUP_KIND:
             self._entries.setdefault((name, entry), attribution)
-        # When several events expire together, the subject is only the first of them.
+        # When several events expire together, the subject only names the first, so read the rest from the body.
         if kind == SessionErased.TYPE and entry != own_id(name):
             for erased_fact in canonical_json.reread(record.value)["body"]["took"]:
                 self._entries.setdefault((name, erased_fact["subject"]), attribution)

@@ -75,7 +75,7 @@ class NameScan:
         elif kind not in self._wanted_names:
             return False
         elif ".erased." in record.headers["ce_type"]:
-            # The name was erased together with the owner, so this stream may have been the wanted one.
+            # The stream's name was erased along with its owner, so select it in case it had the requested name.
             if not is_covered and erases_owner(decode_fact(record, linked=False)):
                 self._selected_streams.add(name)
         elif name not in self._named_streams and (given_name := name_stream(record)) is not None:

@@ -84,7 +84,8 @@ class _Outline:
             entry = self.erased_since.get(key) or by_fact.get(key)
             if entry is None:
                 raise rereading.make_missing_fact_error()
-            if entry.matches(self.question.writer, self.question.period):  # A hidden fact has lost its writer.
+            # Filter again, because a fact that is now hidden no longer shows its writer.
+            if entry.matches(self.question.writer, self.question.period):
                 entries.append(entry)
         return entries
 
@@ -194,7 +195,7 @@ class _OutlineBuilder:
     def finish(self) -> tuple[_Outline, int]:
         """Return the sorted outline, and the number of streams of unknown owner."""
         tombstones = self._outline.tombstones
-        # An erased fact keeps its own entry until its tombstone has been read.
+        # Prefer a fact's original entry to the one from its erasure, unless we have read its tombstone.
         stored = {key: item for key, item in self._stored.items() if fact_key(*key) not in tombstones}
         items = list((self._erased | stored).values())
 
@@ -256,6 +257,7 @@ class _OutlineBuilder:
 def _sort_by_time(items: list[_Item]) -> None:
     """Merge the items of several slots. An erased fact without a timestamp stays before the next fact of its slot."""
     next_time = 0
-    for item in reversed(items):  # A slot's last item always has a timestamp, since erasures come later.
+    # A slot's last item always has a timestamp, because an erased fact is always followed by its erasure.
+    for item in reversed(items):
         item.time = next_time = item.time or next_time
     items.sort(key=attrgetter("time"))

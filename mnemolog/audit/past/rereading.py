@@ -104,7 +104,7 @@ class Rereader:
                 records |= {by_offset[record.offset]: record for record in page if record.value is not None}
                 offsets = offsets[bisect_right(offsets, page[-1].offset) :]
 
-        # Do this last, so that it finds the erasure of any fact that was missing above.
+        # Catch up after reading, so that we see the erasure of any fact that was missing.
         for partition in locations_by_partition:
             await self.catch_up(partition)
         return records

@@ -84,7 +84,7 @@ async def replay_slots(
     def is_in_slots(record: FactRecord) -> bool:
         return "slot" not in record.headers or int(record.headers["slot"]) in slots
 
-    # Beyond the views' checkpoint, the log also returns the newest facts of other slots, without their older ones.
+    # Filter by slot, because past the views' checkpoint the reader returns every slot's facts.
     log = FilteredReader(_CachingReader(log), is_in_slots)
     own_partitions = sorted({partition_of(slot, plan.partitions) for slot in slots})
 

@@ -55,7 +55,7 @@ class PastVectors:
             else:
                 commitments_by_new_text[embedded_part(row.fields["content"])].append(commitment)
 
-        # Texts of similar length need little padding in a batch.
+        # Sort by length to minimise padding within each batch.
         new_texts = sorted(commitments_by_new_text, key=len)
         for start in range(0, len(new_texts), _BATCH_TEXTS):
             batch = new_texts[start : start + _BATCH_TEXTS]
@@ -78,7 +78,7 @@ class PastVectors:
     def evict(self) -> None:
         """Remove expired vectors from the cache, and the oldest if there are too many."""
         cutoff = time.monotonic() - KEEP_SECONDS
-        entries = list(self._cache.items())  # A copy, because another thread may add vectors.
+        entries = list(self._cache.items())  # Take a copy, because another thread may add vectors.
         fresh_entries = [(commitment, entry) for commitment, entry in entries if entry.used_at > cutoff]
         self._cache = dict(fresh_entries[-_MAX_CACHED_VECTORS:])
 

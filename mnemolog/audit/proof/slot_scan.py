@@ -135,7 +135,7 @@ async def _read_partition(log: Facts, partition: int, footprint: Footprint) -> t
                 continue
 
             headers = record.headers
-            # Decoding is slow, and for all other facts the headers are enough.
+            # Only decode erasures, because decoding is slow and the headers are enough for other facts.
             fact = decode_fact(record, linked=False) if ".erased." in headers["ce_type"] else None
             if fact is not None and isinstance(fact.payload, Erased):
                 erasures.append(fact)

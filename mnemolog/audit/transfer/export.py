@@ -172,7 +172,7 @@ async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: Expo
     if manifest.whole:
         heads = sorted(extent.heads.items())
         manifest.heads = {str(slot): {"facts": size, "root": root.hex()} for slot, (size, root) in heads}
-    # A fact that was erased since the check is missing here, and the heads would not match the file.
+    # If a fact was erased since the check, the file would no longer match the heads.
     return fact_count == extent.facts
 
 
@@ -242,7 +242,7 @@ PlacedFact = tuple[Position, int, int, int, FactRecord]
 
 
 def place_fact(record: FactRecord) -> tuple[Position, int, int]:
-    """Return the source, slot and ordinal of a fact, by which an export is sorted."""
+    """Return a fact's sort key in an export: its source, slot and ordinal."""
     return Position.parse(record.headers["source"]), int(record.headers["slot"]), int(record.headers["ordinal"])
 
 
@@ -259,7 +259,7 @@ async def merge_partitions(
     sources: Mapping[int, AsyncIterator[PlacedFact]],
 ) -> AsyncIterator[FactRecord]:
     """Merge several partitions by source and then slot, which gives the same order for any partition count."""
-    # A heap with the next fact of each partition. `async for … break` takes one fact, if there is any.
+    # Keep each partition's next fact in a heap. `async for … break` reads one fact, if there is one.
     next_facts: list[PlacedFact] = []
     for source in sources.values():
         async for first in source:

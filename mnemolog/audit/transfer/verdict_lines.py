@@ -61,7 +61,7 @@ def list_verdicts(histories: Iterable[Sequence[Fact]]) -> Iterator[VerdictLine]:
 
 
 def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
-    """Yield a line for each stored retraction, with the memories and messages that it has judged.
+    """Yield a line for each stored retraction, listing the memories and messages that it affects.
 
     An undone retraction gets an empty line, which overrides its line in an earlier list.
     """
@@ -85,7 +85,7 @@ def _list_retractions(histories: Mapping[str, Sequence[Fact]], states: verdicts.
 
 
 def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Family) -> Iterator[VerdictLine]:
-    """Yield a line for each message on which an erased memory has left a verdict."""
+    """Yield a line for each message that has a verdict recorded by an erased memory."""
     superseded = _map_superseded(states)
     for subject, facts in histories.items():
         recorded = _fold_verdicts(facts)
@@ -104,9 +104,9 @@ def _list_recorded(histories: Mapping[str, Sequence[Fact]], states: verdicts.Fam
 
 
 def _map_superseded(states: verdicts.Family) -> dict[str, list[str]]:
-    """Find the replaced memories whose last successor was removed, by cited message.
+    """Map each message to the superseded memories that cite it and whose final replacement was removed.
 
-    A backup may lack that successor.
+    That replacement may be missing from a backup.
     """
     superseded = defaultdict(list)
     for identifier, state in states.items():
@@ -145,7 +145,7 @@ class VerdictPlanner:
             # A message's subject is "message/<id>", and a retraction's is its bare id.
             is_retraction = line.subject == message_of(line.subject)
             if is_retraction and self._facts[tenant, line.subject]:
-                continue  # This log already contains the request and its outcome.
+                continue  # This log already contains the retraction and its effects.
 
             for identifier, listed in line.messages.items():
                 facts = self._facts[tenant, entry(identifier)]
@@ -163,7 +163,7 @@ def _plan_recording(facts: Sequence[Fact], listed: Mapping[verdicts.Name, str]) 
     """Return a command that adds a message's missing verdicts, or None if none are missing."""
     added = facts[0].payload
     recorded = _fold_verdicts(facts)
-    # Ids sort by time, so this lets a later request supersede one that was undone.
+    # Ids sort by time, so a verdict from a later request replaces one whose request was undone.
     missing: dict[str, Any] = {name: by for name, by in listed.items() if by > recorded.get(name, "")}
     if not missing or not isinstance(added, MessageAdded):
         return None

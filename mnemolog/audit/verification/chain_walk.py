@@ -187,7 +187,7 @@ class ChainCheck:
         """
         headers = record.headers
         sealed = _get_sealed_headers(headers)
-        # In the order of `SEALED`, the headers that the link covers.
+        # Unpack the hashed headers, which are in the order of `SEALED`.
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed
         version = int(version_text)
         slot = int(slot_text)
@@ -218,7 +218,7 @@ class ChainCheck:
                 self.position = position
                 self.last = command
 
-        # A `SpillingDict` may return a copy, so the stream is assigned again before it is changed.
+        # `SpillingDict` may return a copy, so store the stream again before modifying it.
         stream = self._streams[name] = self._streams.get(name) or _Stream(hash_chain.start(name))
         slot_state = self._slots.get(slot)
         if slot_state is None:

@@ -77,7 +77,8 @@ class EmbeddingCheck:
             else:
                 self._wrong_ids.append(point.id)
 
-        # A close vector is right if it equals the other precision's (rule 1). The rest may have been swapped.
+        # Accept close vectors that match the embedding in the other precision. Save the rest, to check whether they
+        # were swapped.
         if unequal and self._embed_in_other_precision:
             other_vectors = self._embed_in_other_precision([text for _, text, _ in unequal])
             for (point, _, vector), other in zip(unequal, other_vectors, strict=True):

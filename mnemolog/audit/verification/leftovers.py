@@ -29,7 +29,7 @@ from mnemolog.domain.values.streams import own_id
 _COUNTED = 1_000
 """The limit for counting the leftovers of one erasure."""
 _TIMELESS = slice(14, None)
-"""The part of an id that depends only on its command."""
+"""The part of an id that follows its timestamp, and depends only on the command."""
 _ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRange.TYPE})
 
 
@@ -49,14 +49,14 @@ class LeftoverCheck:
         """Record a command if it erases an owner or a whole space. Call this before `record_fact` for its facts."""
         if record.value is None or record.headers.get("ce_type") not in _ERASING_TYPES:
             return
-        with suppress(Malformed, OverflowError):  # Anybody may publish a command.
+        with suppress(Malformed, OverflowError):  # Commands come from untrusted publishers, and may be invalid.
             envelope = decode_command(record)
             match envelope.command:
                 case EraseOwner(target=owner, parts=bounds):
                     hashed = hash_owner(self._state, envelope.tenant, owner.agent, owner.invoker)
                     identifier = make_id(0, envelope.slot, envelope.secret, 0)
                     self._begun.setdefault(identifier[_TIMELESS], (hashed, bounds[0].below if bounds else math.inf))
-                # Older logs also have ranges of the kind `space`, which deliberately leave the sessions.
+                # Ignore the `space` ranges in older logs, which deliberately keep the sessions.
                 case ranges.Erase() | ranges.EraseRange(target=ranges.EraseTarget(kind="contents")):
                     self._whole_space_command = envelope.id
                 case _:
@@ -69,7 +69,7 @@ class LeftoverCheck:
                 hashed = hash_owner(self._state, fact.tenant, agent, invoker)
                 self._begun[own_id(fact.stream)[_TIMELESS]] = hashed, erasure.bound(fact.ordinal)
 
-            # The closing fact erases the `OwnerErased` that hid the data, so `hiding` has that fact's ordinal.
+            # `hiding` is the `OwnerErased` fact that hid the data, which the closing fact erases.
             case OwnerClosed(took=[hiding, *_]) if begun := self._begun.pop(own_id(fact.stream)[_TIMELESS], None):
                 self._record_finished(begun[0], min(begun[1], hiding.ordinal), fact)
             case SpaceErased(ended=True) if fact.command == self._whole_space_command:

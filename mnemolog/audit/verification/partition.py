@@ -187,7 +187,7 @@ async def _find_fold_end(partition: int, check: Check, end: int) -> int:
 async def rederive_facts(
     log: Facts, share: SlotShare, check: Check, summary: ChainSummary, on_fact: Callable[[Fact], None] | None = None
 ) -> tuple[DerivationCounts, Differences]:
-    """Decide the commands of a share again and return the counts and the differences."""
+    """Replay the commands for a subset of slots, and return the counts and any differences from the log."""
     differences = Differences()
     derivation = Derivation(share, check.state(), check.rules, differences, on_fact)
     await derivation.run(log, summary, on_progress=check.on_progress)
@@ -239,7 +239,7 @@ async def _compare_views(
     try:
         await fold_to(log, folded, partition, await _find_fold_end(partition, check, end))
         return None if check.views is None else await compare(log, check.views, folded, partition, differences)
-    except Malformed as error:  # re-derivation reports the same fact, too
+    except Malformed as error:  # Re-derivation also reports this fact.
         differences.wrong(str(error))
         return None
 

@@ -66,7 +66,7 @@ class FoldedViews:
                     self.rows.pop(key, None)
                     self.places.pop(key, None)
                     self.dropped[key] = fact.offset
-                case _:  # the row has no such place
+                case _:  # The change refers to an index that the row isn't in.
                     pass
 
     def take_records(self, records: Sequence[FactRecord]) -> None:
@@ -124,7 +124,7 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
         differences.wrong(text)
 
-    # Each fact below the checkpoint must also be in its lists of offsets.
+    # Also check that every fact before the checkpoint appears in the store's offset lists.
     async for page in pages(log, partition, below=checkpoint.offset):
         for name in await views.find_unlisted(partition, locate(page)):
             differences.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
@@ -136,7 +136,7 @@ async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) 
     if folded.offset < offset:
         async for page in pages(log, partition, folded.offset, offset):
             folded.take_records(page)
-            await asyncio.sleep(0)  # a log in a file never yields, so let other tasks run
+            await asyncio.sleep(0)  # Let other tasks run, because SQLite reads block the event loop.
         folded.offset = offset
 
 

@@ -39,7 +39,8 @@ def list_missing_settings(export: Path, target: Settings) -> list[str] | None:
         message = f"{file} is damaged; use an intact copy, or delete this file and compare the settings yourself"
         raise Malformed(message) from error
 
-    if target.runtime == "embedded":  # An import stores no settings, so only those saved in the folder will persist.
+    # Compare with the folder's saved settings, because an import doesn't persist the current ones.
+    if target.runtime == "embedded":
         target = apply_kept(Settings(data=target.data))
     return _list_differences(values, target)
 

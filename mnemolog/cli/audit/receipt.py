@@ -15,7 +15,7 @@ from mnemolog.settings.settings import Settings
 async def prove(settings: Settings, stream: str, event: int | None, out: Path | None) -> int:
     """Write the receipt, and return 1 if it reports any remaining data."""
     if out is not None:
-        require_writable(out)  # the search may take minutes
+        require_writable(out)  # Fail early, because the search may take minutes.
     async with open_audit(settings, None) as (audit, ctx):
         proof = await audit.prove_erasure(ctx, ErasedStream(stream=stream, event=event))
     text = verifier.canonical(proof.receipt).decode() + "\n"

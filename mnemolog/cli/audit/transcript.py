@@ -24,7 +24,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import from_text, to_text
 
 _COLUMNS = ("Time (UTC)", "Where", "Speaker", "Text")
-_SPACE = re.compile(r"[^\S ]")  # such as a tab or a no-break space, which a table would show as a control character
+_SPACE = re.compile(r"[^\S ]")  # Matches whitespace such as tabs, which a table would show as control characters.
 
 
 class _Line(NamedTuple):
@@ -73,7 +73,8 @@ def _lay_out_event(row: Json, session_names: Mapping[str, str]) -> Iterator[_Lin
     place = _name_event(row["session"], row["sequence"], session_names)
     emitter = row["emitter"].get("id") or row["emitter"]["type"]
     body = canonical_json.text(row["body"]) if row["body"] else ""
-    times = {"created": row.get("stored", row["created"]), "updated": row["created"]}  # as in a memory's row
+    # Use the same field names as for a memory.
+    times = {"created": row.get("stored", row["created"]), "updated": row["created"]}
     return _lay_out(row | times, place, [(emitter, f"{row['type']} {body}")])
 
 

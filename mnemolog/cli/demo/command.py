@@ -47,7 +47,7 @@ def _tell_on_server(url: str, data: Path) -> None:
     """Run the demo on an existing server. We skip the crash and the raw log, since the server has other users."""
     tenant = DemoTenant(url, data)
     with ExitStack() as cleanup:
-        # Callbacks run in reverse order, and the erasure needs a token.
+        # Register this first so that it runs last, because the erasure still needs a token.
         cleanup.callback(tenant.revoke_credentials)
         story, memory = _open_story(cleanup, tenant)
         cleanup.callback(memory.for_user(USER).forget)

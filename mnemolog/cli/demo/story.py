@@ -111,7 +111,7 @@ class Story:
         self._memory.conversation("monday", user=USER).add("user", statement)
         print_detail(f"On Monday, Ann says {statement!r}")
 
-        # With statements enabled, the line would be returned for any question.
+        # Disable statements, or the message would be recalled for any question.
         context = self._memory.context(question, user=USER, statements=False)
         print_detail(f"On Friday, she asks {question!r} The prompt gets:")
         for item in context.items:

@@ -41,7 +41,7 @@ async def open_audit(
     """
     recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
     target = deployment(settings)
-    absent = NoIndex()  # rejects every call, so it can stand in for any port that audits don't use
+    absent = NoIndex()  # a stub for the ports that audits don't use
 
     async def ready() -> Mapping[str, str]:
         return {}
@@ -49,7 +49,8 @@ async def open_audit(
     async with AsyncExitStack() as stack:
         store = None
         if indexed and settings.runtime == "embedded":
-            with suppress(MnemologError, OSError, sqlite3.Error):  # an audit must also work when the views do not
+            # Audits must still work if the views are unavailable.
+            with suppress(MnemologError, OSError, sqlite3.Error):
                 store = await stack.enter_async_context(open_store(settings))
         backend = Backend(
             settings=replace(settings, extract_url=""),

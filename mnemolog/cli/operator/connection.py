@@ -86,7 +86,7 @@ async def connect(settings: Settings, *, new: bool = False) -> AsyncIterator[Con
     if settings.runtime == "kafka":
         async with _connect_to_kafka(settings) as (store, propose), _run_here(settings, store, propose) as connection:
             yield connection
-    # It is read-only, so no process can lock it.
+    # A read-only folder can't be locked, so read it directly.
     elif (FolderFiles(settings.data) if new else require_folder(settings)).is_frozen():
         async with open_store(settings) as store, _run_here(settings, store, _refuse_commands) as connection:
             yield connection
@@ -175,5 +175,5 @@ async def _run_here(settings: Settings, store: Store, propose: Propose) -> Async
             if records := recorder.take():
                 async with deployment(settings).usage() as usage:
                     await usage.write(records)
-        except (MnemologError, OSError, sqlite3.Error) as error:  # the data has been shown already
+        except (MnemologError, OSError, sqlite3.Error) as error:  # Only warn, since the data has already been shown.
             sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")

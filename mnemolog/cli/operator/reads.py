@@ -77,7 +77,7 @@ async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -
     Raises WriteRefused if the folder cannot be written.
     """
     folder = require_folder(settings)
-    if folder.is_frozen():  # even taking the lock would change it
+    if folder.is_frozen():  # Check before locking, which would itself write to the folder.
         message = "the data folder cannot be written; check its owner and free space"
         raise WriteRefused(message)
     lock = SequencingLock(folder)
@@ -100,7 +100,7 @@ async def _list_tenants(settings: Settings) -> Iterable[str]:
     async with open_store(settings) as store:
         queries = StoreQueries(store, deployment(settings).partitions)
         rows = [*await queries.all_clients(), *await queries.all_tokens()]
-    # Programs on a folder need no credentials.
+    # A folder's tenants may have no credentials, so list them from the log too.
     folder_tenants = () if settings.runtime == "kafka" else list_tenants(require_folder(settings))
     return {*folder_tenants, *(row["tenant"] for row in rows)}
 

@@ -35,7 +35,7 @@ def show_activity() -> Iterator[None]:
     with ExitStack() as stack:
         for name in ("stdin", "stdout", "stderr"):
             stream = getattr(sys, name)
-            # The program at the other end of an output pipe may print to the same terminal.
+            # Also watch piped stdout, because the next program in the pipeline may print to the same terminal.
             if _is_terminal(stream) or (name == "stdout" and _is_pipe(stream)):
                 setattr(sys, name, _watch(stream, status))
                 stack.callback(setattr, sys, name, stream)
@@ -47,7 +47,7 @@ def show_activity() -> Iterator[None]:
 class _StatusLine:
     def __init__(self, terminal: TextIO) -> None:
         self._descriptor = terminal.fileno()
-        self._lock = threading.RLock()  # A signal handler may print while its thread holds the lock.
+        self._lock = threading.RLock()  # Reentrant, because a signal handler may print while the lock is held.
         self._stopped = threading.Event()
         self._started = self._silent_since = time.monotonic()
         self._pending_calls = 0
@@ -96,7 +96,7 @@ class _StatusLine:
     def _is_in_foreground(self) -> bool:
         """Return whether the command owns the terminal. A background job would overwrite the shell's prompt."""
         if sys.platform != "win32":
-            with suppress(OSError):  # The terminal has no job control.
+            with suppress(OSError):  # raised if the terminal has no job control
                 return os.tcgetpgrp(self._descriptor) == os.getpgrp()
         return True
 

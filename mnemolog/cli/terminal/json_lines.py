@@ -55,7 +55,7 @@ def _begins_document(head: list[str]) -> bool:
     first, *following = head
     if first.lstrip().startswith("["):
         return True
-    # An unfinished object followed by a complete one is a broken line of JSON Lines.
+    # If an unfinished object is followed by a complete one, assume JSON Lines with a broken first line.
     return _is_unfinished_object(first) and not any(map(_is_complete_object, following))
 
 
@@ -97,7 +97,8 @@ def _is_complete_object(line: str) -> bool:
     if not text.startswith("{") or _is_unfinished_object(text):
         return False
     try:
-        return _DECODER.raw_decode(text)[1] == len(text)  # else the line also closes an earlier object
+        # Any trailing text means that the line also closes an earlier object.
+        return _DECODER.raw_decode(text)[1] == len(text)
     except (ValueError, RecursionError):
         return text.endswith("}")
 

@@ -26,7 +26,7 @@ def challenge(issuer: Issuer | None, request: Request) -> str:
     """Return the `WWW-Authenticate` header for a 401. At `/mcp`, it points to the issuer, if there is one."""
     if issuer is None or request.scope["path"] != RESOURCE:
         return "Bearer"
-    # The scope comes first, because the URL may contain `scope=`, too, and some clients take the first.
+    # Put the scope first, because the URL may also contain `scope=`, and some clients use the first match.
     return f'Bearer scope="{_format_scope(issuer)}", resource_metadata="{_build_url(request, METADATA)}"'
 
 
@@ -59,7 +59,7 @@ def _build_url(request: Request, path: str) -> str:
     """Return the external URL of a path on this server, with the request's query."""
     base = request.base_url
     query = request.scope["query_string"].decode("latin-1")
-    # We trust this header from any sender, because it only affects that sender's response.
+    # `X-Forwarded-Proto` is safe to trust here, because it only affects the sender's own response.
     forwarded_scheme = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
     scheme = "https" if forwarded_scheme == "https" else base.scheme
     return quote(f"{scheme}://{base.netloc}{path}{'?' if query else ''}{query}", safe=_IN_URLS)

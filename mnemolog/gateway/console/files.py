@@ -80,6 +80,7 @@ def routes() -> list[Route]:
 
     async def without_slash(request: Request) -> Response:
         del request
-        return RedirectResponse("../console", headers=HEADERS)  # the page's links to its files are relative to /console
+        # The page's relative links only work without a trailing slash.
+        return RedirectResponse("../console", headers=HEADERS)
 
     return [Route("/console", page), Route("/console/", without_slash), *map(part, _list_files())]

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from typing_extensions import TypedDict  # pydantic requires this one before Python 3.12
+from typing_extensions import TypedDict  # pydantic doesn't support `typing.TypedDict` before Python 3.12.
 
 from mnemolog.service.models import Timestamp
 

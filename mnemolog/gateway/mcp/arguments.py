@@ -15,7 +15,7 @@ from mnemolog.service.spelling import guess_name
 _MAX_NAMES = 8
 _MAX_NAME_CHARACTERS = 40
 _PRECAUTIONS = ("dry_run", "preview")
-"""Arguments that a model uses to request a dry run. Ignoring one would really make the change."""
+"""Arguments that a model may use to request a dry run. If we ignored them, the change would really be made."""
 _CONNECTION = ("user", "agent")
 """Arguments that a model may pass to select another user or agent. Only the connection can choose those."""
 

@@ -28,7 +28,7 @@ class Excerpt(BaseModel, from_attributes=True):
     truncated: str | None = Field(None, exclude_if=lambda remark: remark is None)
 
     def cut(self, length: int, start: int, sizes: dict[str, int]) -> Self:
-        """Return a copy with `length` characters of text from `start`, and without fields whose `sizes` exceed it."""
+        """Return a copy with up to `length` characters of text from `start`, omitting any larger fields in `sizes`."""
         dropped = {name: type(self).model_fields[name].default for name, size in sizes.items() if size > length}
         remarks = [f"{name} is too long to show" for name in dropped]
         if (end := start + length) < len(self.text):
@@ -55,11 +55,11 @@ def fit_results(kind: type[E], sources: Iterable[object], start: int = 0) -> lis
         return [excerpt.cut(length, start, size) for excerpt, size in zip(excerpts, sizes, strict=True)]
 
     def measure(length: int) -> int:
-        return len(to_json([cut_all(length)], indent=2)) + _ENVELOPE_BYTES  # indented as the library writes it
+        return len(to_json([cut_all(length)], indent=2)) + _ENVELOPE_BYTES  # The MCP library indents its JSON.
 
     if measure(MAX_BYTES) <= MAX_BYTES:
         return cut_all(MAX_BYTES)
-    # The range starts at 1, so the number of lengths that fit is also the greatest of them.
+    # Find the longest length that fits. The range starts at 1, so the insertion index equals that length.
     return cut_all(bisect_right(range(1, MAX_BYTES), MAX_BYTES, key=measure))
 
 

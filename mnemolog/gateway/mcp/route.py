@@ -72,7 +72,8 @@ async def answer_message(call: Call) -> Response:
     if retire not in {None, "true", "false"}:
         raise Problem(Reason.INVALID, "retire: must be true or false")
     try:
-        server = await asyncio.to_thread(_create_server, retire=retire == "true")  # the first import is slow
+        # Use a thread, because the first call imports the MCP library, which is slow.
+        server = await asyncio.to_thread(_create_server, retire=retire == "true")
     except ModuleNotFoundError:
         raise Problem(
             Failure.AWAY, "MCP support is not installed on this server: pip install '.[mcp]' in its checkout"
@@ -82,8 +83,8 @@ async def answer_message(call: Call) -> Response:
     body = await parsing.body(call.request, call.gateway.settings.max_body)
     fixed_headers = _REQUIRED_HEADERS | {
         b"content-length": b"%d" % len(body),
-        b"content-encoding": b"identity",
-    }  # the body is already decompressed
+        b"content-encoding": b"identity",  # The body has already been decompressed.
+    }
     headers = [(name, value.strip()) for name, value in call.request.scope["headers"] if name not in fixed_headers]
     scope = {
         **call.request.scope,
@@ -111,7 +112,8 @@ def _create_server(*, retire: bool) -> MCPServer[Any]:
     from mnemolog.gateway.mcp import tools
 
     server = tools.server(_find_connection, retire=retire)
-    server.streamable_http_app()  # This creates `session_manager`, the public way to reach the protocol server.
+    # Call this only to create `session_manager`, which gives us public access to the protocol server.
+    server.streamable_http_app()
     return server
 
 
@@ -126,7 +128,8 @@ async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Re
     """Pass a request to the MCP library, and return its response: JSON, or an empty body for a notification."""
     from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
-    # The library's own app needs a lifespan, which a mounted app does not get. So each request has its own manager.
+    # Create a session manager per request, because the library's own app needs lifespan events, which mounted apps
+    # don't receive.
     manager = StreamableHTTPSessionManager(
         server.session_manager.app,
         json_response=True,

@@ -11,7 +11,7 @@ _LONG_PROMPT_TOKENS = 2_000
 _BYTES_PER_TOKEN = 4
 _MISSES_TO_WARN = 3
 _MOST_MODELS = 1_000
-"""Callers choose the model names, so their number must be limited."""
+"""The maximum number of models to track, since callers can send arbitrary names."""
 
 
 class CacheWatch:

@@ -47,7 +47,8 @@ class NightlyReport:
 
         with self._path.open("ab", buffering=0) as file:
             size = file.tell()
-            if file.write(line) < len(line):  # the disk is full, and half a line would look like tampering
+            # The disk is full. Remove the partial line, which would look like tampering.
+            if file.write(line) < len(line):
                 file.truncate(size)
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
 
