@@ -44,7 +44,7 @@ def test_a_memory_is_pinned_and_unpinned(tab, memory):
     assert not memory.get(entry.id).pinned
 
 
-def test_an_undo_shows_its_echoes_and_can_keep_them(tab, memory):
+def test_undo_dialog_lists_answers_that_repeat_the_text_and_can_keep_them(tab, memory):
     talk = plant_account(memory, "uma")
     visit(tab, "talk/uma/assistant/impostor")
     tab.click("Undo…")

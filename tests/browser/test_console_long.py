@@ -41,7 +41,7 @@ def small(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         yield running
 
 
-def test_the_threshold_preview_counts_the_same_hits_as_a_programs_search(browser: Chromium, house: House) -> None:
+def test_threshold_preview_matches_the_api_search_results(browser: Chromium, house: House) -> None:
     """Nine thresholds are checked."""
     agent = house.agent("support-bot")
     for text in FACTS:
@@ -117,7 +117,7 @@ def test_erasing_a_memory_removes_it_from_the_log_view_and_offers_a_receipt(brow
     assert opened.troubles() == []
 
 
-@pytest.mark.timeout(900)  # 100 s on two idle cores
+@pytest.mark.timeout(900)  # takes 100 s on two idle cores
 @pytest.mark.parametrize("users", [1_100, 10_000])
 def test_many_users_are_listed_and_the_live_log_shows_every_fact_of_a_burst(
     browser: Chromium, small: House, users: int
@@ -245,8 +245,10 @@ def test_each_screen_fits_a_phone(browser: Chromium, house: House, scheme: str) 
         wrote(agent, "DELETE", f"/memories/{one}")
 
 
-def test_an_open_log_drops_lost_changes_after_a_restore(browser: Chromium, small: House, tmp_path: Path) -> None:
-    """The restored log has grown past the tab's cursor by the time the tab reconnects."""
+def test_open_log_view_drops_changes_that_were_lost_in_a_restore(
+    browser: Chromium, small: House, tmp_path: Path
+) -> None:
+    """By the time the tab reconnects, the restored log has grown past the tab's cursor."""
     agent, data = small.agent("support-bot"), small.server.data
     wrote(agent, "POST", "/memories", user="ann", text="Ann rows.")
     assert main(["backup", str(tmp_path / "backup.tar"), "--data", str(data)]) == 0

@@ -119,7 +119,7 @@ def test_user_can_add_edit_retire_and_restore_a_memory(tab, house, memory):
     assert list_texts(memory, "ada") == ["Likes coffee"]
 
 
-def test_old_chats_have_titles_and_dates_and_are_searched(tab, memory):
+def test_imported_chats_show_their_titles_and_dates_and_are_searchable(tab, memory):
     talk = memory.conversation("5f0c/1", user="carl", title=f"Bread {MARKUP}")
     text = "Some notes first. " * 200 + f"My sourdough is flat {MARKUP}"
     talk.add("user", text, name=f"Carl {MARKUP}", created=datetime(2024, 3, 5, 12, tzinfo=UTC))
@@ -207,7 +207,7 @@ def test_reconstructed_explanation_ignores_operator_searches(tab, house, token, 
     assert "inspection" in line
 
 
-def test_a_learned_memory_shows_its_origin_and_is_erased_with_it(tab, memory):
+def test_learned_memory_shows_its_sources_and_can_be_erased_with_them(tab, memory):
     learn_move(memory, "lea")
     visit(tab, "person/lea/assistant/changes")
     assert (tab.text().count("message added by"), tab.text().count("read for learning")) == (3, 0)

@@ -44,7 +44,7 @@ def tab(browser: Chromium, office: House) -> Tab:
     return tab
 
 
-def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -> None:
+def test_filter_and_confirmation_accept_normalized_user_names(tab: Tab, office: House) -> None:
     """The stored name may use different Unicode characters or contain a line break."""
     tab.see("two lines")
     tab.press_on("document.getElementById('filter')")
@@ -64,7 +64,7 @@ def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -
         tab.click("Cancel")
 
 
-def test_an_export_appears_among_the_reads_of_each_agent(tab: Tab, office: House) -> None:
+def test_export_is_listed_in_each_agents_read_log(tab: Tab, office: House) -> None:
     agent = office.agent("curious")
     assert agent.get("/people/ann/export").is_success
     reads = "/audit/usage?invokerID=ann"
@@ -140,7 +140,7 @@ def test_erasure_reports_that_it_is_blocked_by_a_hold_on_another_user(tab: Tab, 
 
 
 def test_a_navigation_click_survives_a_redraw(browser, tmp_path):
-    """Closing a dialog draws the screen again a moment later, which may be while the mouse button is down."""
+    """Closing a dialog redraws the screen shortly afterwards, possibly while the mouse button is down."""
     with House(tmp_path) as house:
         tab = browser.tab(house.link())
         tab.see("Erasures")

@@ -40,7 +40,7 @@ def tool_use(call_id, name, **arguments):
     return {"type": "tool_use", "id": call_id, "name": name, "input": arguments}
 
 
-def test_each_call_has_its_arguments_and_its_own_result(tab, memory):
+def test_each_tool_call_is_shown_with_its_arguments_and_result(tab, memory):
     chat = memory.conversation("order", user="ann")
     turn = chat.begin_turn("Where are my parcels?")
     calls = [tool_use("a", "track", id=2**60 + 1), tool_use("b", "track", id=MARKUP), tool_use("c", MARKUP)]
@@ -71,7 +71,7 @@ def test_each_call_has_its_arguments_and_its_own_result(tab, memory):
     tab.until("document.querySelector('dialog')?.textContent.includes('In Oslo')")
 
 
-def test_an_answer_is_shown_under_its_question_and_a_question_is_pending_until_a_reply(tab, memory):
+def test_answers_appear_under_their_questions_and_unanswered_questions_are_pending(tab, memory):
     chat = memory.conversation("guarded", user="bea")
     first = chat.begin_turn("First?").finish("Old.")
     chat.begin_turn("Stopped?", pending=True)

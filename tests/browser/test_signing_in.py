@@ -34,7 +34,7 @@ def guarded(browser: Chromium, oidc: Issuer, tmp_path_factory: pytest.TempPathFa
 
 
 def test_signing_in_at_the_provider_returns_to_the_same_page(browser: Chromium, guarded: House, oidc: Issuer) -> None:
-    """No code stays in the URL, no names leak, and the session renews without a prompt."""
+    """The authorization code is removed from the URL, no names leak, and the session renews without a prompt."""
     tab = browser.tab(f"{guarded.server.url}/console#/person/ann")
     tab.click("Sign in at localhost")
     tab.click("Ann", "a")

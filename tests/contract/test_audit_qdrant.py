@@ -45,7 +45,7 @@ def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
 
 
 class Remembered:
-    """A collection filled by random clients, and its expected contents."""
+    """A collection filled by random commands, and its expected contents."""
 
     def __init__(self, shared: qdrants.OwnLoop) -> None:
         self.told, store = Told(41, 1), MemoryStore()
@@ -118,7 +118,7 @@ async def unnoticed(shared: qdrants.OwnLoop) -> list[str]:
 
 
 def test_the_audit_finds_every_changed_vector(shared: qdrants.OwnLoop) -> None:
-    """The changes are missing or extra points, and a wrong version, owner, tenant or text."""
+    """Covers missing or extra points, and a wrong version, owner, tenant or text."""
     assert shared.run(unnoticed(shared)) == []
 
 
@@ -143,7 +143,7 @@ def test_guarantee_7_collections_left_by_migrations_are_inspected_and_can_be_dro
 
 
 def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnLoop) -> None:
-    """The memories change after the log is folded and before the index is read."""
+    """The memories change after the audit replays the log, but before it reads the index."""
 
     async def differences() -> list[str]:
         remembered, found = Remembered(shared), Differences()

@@ -94,7 +94,7 @@ async def _tampered(corner: Corner) -> list[str]:
 
 
 def test_the_audit_finds_every_change_in_redis(corner: Corner) -> None:
-    """The changes are a missing row or index, and a wrong field, position or member."""
+    """Covers a missing row or index, and a wrong field, position or member."""
     assert asyncio.run(_tampered(corner)) == []
 
 

@@ -1,4 +1,4 @@
-"""On Redis, the keeper builds the queued word blocks, and readers never store any."""
+"""On Redis, queued word blocks are built by the block keeper, and never stored by readers."""
 
 import asyncio
 import random
@@ -75,7 +75,7 @@ class Views:
 
     @asynccontextmanager
     async def run_keeper(self, *partitions, measure_room=None):
-        """Run a keeper with a store of its own, as a new process would."""
+        """Run a block keeper with its own store connection, as a new process would."""
         keeper = BlockKeeper(self.corner.store(), measure_room)
         for partition in partitions or [0]:
             keeper.request(partition)
@@ -123,7 +123,7 @@ def list_ids(rows):
     return {"ids": [row["id"] for row in rows]}
 
 
-def test_only_owners_with_many_settled_rows_get_blocks(runner, views):
+def test_blocks_are_built_only_for_owners_with_many_rows(runner, views):
     async def scenario():
         await views.add(ANN, 450)
         await views.add(MEMORIES, LOOSE_ROWS + 1)
@@ -196,7 +196,7 @@ def test_blocks_are_built_round_robin_across_owners_and_partitions(runner, views
     runner.run(scenario())
 
 
-def test_the_next_keeper_finishes_the_work_of_one_that_died(runner, views, monkeypatch):
+def test_new_block_builder_resumes_the_work_of_one_that_died(runner, views, monkeypatch):
     begun = threading.Event()
     dead = threading.Event()
 
@@ -297,7 +297,7 @@ def test_idle_and_suspended_partitions_are_not_polled(runner, views, monkeypatch
 
 @pytest.mark.parametrize("seed", range(3))
 def test_after_random_changes_few_rows_remain_outside_blocks(runner, views, seed):
-    """The keeper runs concurrently, and a dictionary tracks the expected rows."""
+    """The block keeper runs concurrently, while a dictionary tracks the expected rows."""
     chance = random.Random(seed)
 
     async def scenario():

@@ -94,7 +94,7 @@ def read_texts(memory, user):
 
 
 def check_same_events(entrance, user, messages):
-    """Check that the messages are stored, and that the events in their plain form then count as retries."""
+    """Check that the messages are stored, and that resending the events in plain form counts as a retry."""
     for sent in (messages, [*map(encode_structured, make_events(entrance.site, user))]):
         remarks = entrance.send(sent)
         assert read_texts(entrance.site.memory, user) == EACH_ONCE, remarks
@@ -114,14 +114,14 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_every_structured_form_is_read_as_the_same_event(entrance, user, form):
+def test_all_structured_encodings_are_parsed_as_the_same_event(entrance, user, form):
     events = map(FORMS[form], make_events(entrance.site, user))
     check_same_events(entrance, user, [*map(encode_structured, events)])
 
 
 @with_headers
 @pytest.mark.parametrize("charset", ["", "iso-8859-1", "utf-16"])
-def test_binary_mode_is_read_as_the_same_event(entrance, user, charset):
+def test_binary_mode_events_are_parsed_like_structured_ones(entrance, user, charset):
     messages = []
     for event in make_events(entrance.site, user):
         body = json.dumps(event.pop("data"), ensure_ascii=False).encode(charset or "utf-8")
@@ -245,7 +245,7 @@ def test_old_event_time_without_a_created_field_logs_one_warning(entrance):
         assert (entrance.site.memory.list(user=user)[0].created.year == 2024) is bool(dated)
 
 
-def test_a_line_for_another_tenant_is_reported_and_does_not_stop_the_run(server, tmp_path, capsys):
+def test_publish_reports_an_event_for_another_tenant_and_continues(server, tmp_path, capsys):
     file = tmp_path / "events.jsonl"
     events = [inbox_event(tenant, user="mixed", text=tenant, tenant=tenant) for tenant in ("bolt", "local")]
     file.write_bytes(b"\n".join(events))

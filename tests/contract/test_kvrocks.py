@@ -129,7 +129,7 @@ def test_guarantee_7_erasure_stays_pending_while_a_backup_exists(start):
     until(lambda: not views.find(TEXT), pause=0.5)
 
 
-def test_guarantee_7_a_compaction_that_a_kill_interrupts_does_not_count(start, monkeypatch):
+def test_guarantee_7_erasure_stays_pending_if_compaction_is_interrupted(start, monkeypatch):
     views = start()
     views.write(Put("a", {"t": TEXT}))
     views.write(Drop("a"))
@@ -263,7 +263,7 @@ def test_guarantee_5_restart_from_an_older_backup_is_detected(start, monkeypatch
     views.run(reader.close())
 
 
-def test_discarded_and_replaced_views_leave_no_key(start):
+def test_discarding_or_replacing_views_deletes_all_their_keys(start):
     """In Kvrocks, deleting the keys of a SCAN page makes the next page skip a key."""
     views = start()
     views.fill(2_200)

@@ -43,7 +43,7 @@ STREAM = "acme/memory/1"
 
 @dataclass
 class Clock:
-    """A clock that stands still until it is set."""
+    """A clock that only advances when it is set."""
 
     now: int = NOON
 
@@ -341,7 +341,7 @@ async def test_guarantee_7_a_tombstone_removes_every_earlier_value_and_leaves_a_
 
 @story
 async def test_guarantee_7_a_fact_and_its_tombstone_may_come_in_one_transaction(topics: Topics) -> None:
-    """The null record is written after the fact."""
+    """The tombstone is written after the fact that it removes."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
     await log.take(0)
@@ -393,7 +393,7 @@ async def test_looking_up_a_command_returns_its_newest_outcome(topics: Topics) -
 
 
 @story
-async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(topics: Topics) -> None:
+async def test_guarantee_7_erasing_a_command_clears_only_its_value(topics: Topics) -> None:
     """The command's offset, headers and timestamp are kept, so that positions can still be compared."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
@@ -410,8 +410,8 @@ async def test_guarantee_7_a_forgotten_command_loses_its_value_and_nothing_else(
 
 
 @story
-async def test_guarantee_2_a_command_not_yet_decided_is_not_forgotten(topics: Topics) -> None:
-    """A retry that is queued behind the erasure of the original still needs an answer."""
+async def test_guarantee_2_undecided_command_is_not_erased(topics: Topics) -> None:
+    """A retry that is queued behind the erasure of the original command still needs an outcome."""
     topics.needs(here="Kafka forgets commands by retention")
     log = await topics.open()
     await log.take(0)
@@ -472,7 +472,7 @@ async def test_guarantee_2_a_commit_that_fails_in_the_middle_leaves_nothing(topi
 
 
 @story
-async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
+async def test_guarantee_1_previous_partition_owner_is_fenced_and_changes_nothing(topics: Topics) -> None:
     """The previous owner of a partition cannot commit even an empty transaction."""
     old, new = await topics.open(), await topics.open()
     await old.take(0)
@@ -502,7 +502,7 @@ async def test_guarantee_1_a_zombie_is_fenced_and_changes_nothing(topics: Topics
 
 
 @story
-async def test_guarantee_1_a_commit_without_taking_the_partition_is_fenced(topics: Topics) -> None:
+async def test_guarantee_1_commit_without_owning_the_partition_is_fenced(topics: Topics) -> None:
     log = await topics.open()
     with pytest.raises(Fenced):
         await log.commit(0, transaction(1, facts=(fact(0),)))
@@ -673,7 +673,7 @@ async def test_guarantee_7_a_discarded_command_leaves_no_copy_even_without_a_rew
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
     draws = random.Random(1)
-    repetitions = (2, 10, 30, 90, 900)  # from many rows in a page to a row of several pages
+    repetitions = (2, 10, 30, 90, 900)  # sizes range from many rows per page to several pages per row
     for batch_size in (1, 3, 20, 200) * 3:
         values = [draws.choice([b"top-secret", b"kept-text"]) * draws.choice(repetitions) for _ in range(batch_size)]
         offsets = await log.append(0, [command(draws.randbytes(8).hex(), value) for value in values])
@@ -755,7 +755,7 @@ def test_a_foreign_or_newer_database_file_is_rejected_by_name(tmp_path: Path) ->
 
 
 def test_guarantee_2_cached_records_equal_those_in_the_file(tmp_path: Path) -> None:
-    """The cache saves the next reader in the same process from reading the file."""
+    """The cache lets the next reader in the same process avoid reading the file."""
     clock = Clock()
     log, other = SqliteLog(tmp_path / "m.db", clock), SqliteLog(tmp_path / "m.db", clock)
 

@@ -51,7 +51,7 @@ class Held:
         await until_async(self.files.step, 0.01)
 
     async def gone(self) -> None:
-        """Wait until no file holds the text: Redis unlinks the old ones in the background."""
+        """Wait until no file contains the text, because Redis unlinks old files in the background."""
         await until_async(self.in_files, 0.01, accept=is_empty)
 
 
@@ -112,7 +112,7 @@ def test_guarantee_7_a_snapshot_from_before_the_last_start_is_rewritten(server: 
     run(server, story)
 
 
-def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer) -> None:
+def test_row_dropped_during_a_rewrite_is_purged_by_the_next_one(server: RedisServer) -> None:
 
     async def story(held: Held) -> None:
         await held.write(Put("a", {"t": SECRET}), Put("b", {"t": SECRET}))

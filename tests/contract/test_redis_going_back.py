@@ -93,7 +93,7 @@ def test_guarantee_5_rolled_back_views_are_rejected(loss, start_redis, tmp_path)
     asyncio.run(run())
 
 
-def test_earlier_views_are_deleted_once_they_stall_behind_the_log(start_redis):
+def test_old_views_are_deleted_once_they_stop_following_the_log(start_redis):
     server, now = start_redis(), 0.0
     old = {"mnemolog:live": "2", "mnemolog:2:{p0}:r:ann": "x", "mnemolog:2:{p1}:at": "1", "other:2:{p0}:at": "1"}
 

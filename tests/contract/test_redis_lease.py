@@ -1,4 +1,4 @@
-"""A Redis lease has one holder, who keeps it while alive and stops on losing it."""
+"""A Redis lease has one holder, which renews it while alive and stops if it loses it."""
 
 from __future__ import annotations
 

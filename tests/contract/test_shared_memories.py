@@ -1,4 +1,4 @@
-"""Every entry point gives shared memories to its model and records this, without extra options."""
+"""Every entry point passes shared memories to its model and records their use, without extra options."""
 
 from contextlib import closing
 from importlib import import_module
@@ -22,7 +22,7 @@ def test_shared_rule_is_sent_to_the_model_and_undoing_it_withdraws_the_answer(na
     (driver_class,) = [cls for cls in Driver.__subclasses__() if cls.__module__ == module.__name__]
 
     folder = tmp_path / "memory"
-    keep_settings(tmp_path / "served", {"shared": True})  # The chat route's driver has a folder of its own.
+    keep_settings(tmp_path / "served", {"shared": True})  # The chat route's driver uses a separate folder.
     with Memory(folder, settings={"shared": True}) as opened, closing(driver_class(opened, folder, script)) as chat:
         memory = chat.memory
         rule = memory.add("The agency Fenwick books hotel rooms.", user=SHARED, agent=chat.agent)

@@ -47,7 +47,7 @@ def ask(url, question, full_percent=90):
     return asyncio.run(run())
 
 
-def test_a_store_counts_as_full_before_redis_refuses_a_write(start):
+def test_store_is_reported_as_full_before_redis_rejects_writes(start):
     server = start("--maxmemory", "20mb")
 
     async def fill(capacity):
@@ -156,7 +156,7 @@ def test_temporary_compaction_files_do_not_count_towards_usage():
 
 
 def test_usage_is_unknown_if_first_measured_during_a_compaction(start, monkeypatch, caplog):
-    """Kvrocks counts the finished files of its copy as data, so the store would seem twice as full."""
+    """Kvrocks counts a compaction's finished output files as data, so the store would seem twice as full."""
     read_info = Link.read_info
 
     async def read_compacting(link, *sections):

@@ -101,8 +101,8 @@ async def every_call(store: RedisStore) -> None:
 
 @pytest.mark.parametrize("corner", ["redis"], indirect=True)
 @story
-async def test_every_call_stays_in_one_slot(corner: Corner) -> None:
-    """This includes the calls made by scripts."""
+async def test_every_call_uses_a_single_hash_slot(corner: Corner) -> None:
+    """Commands issued by scripts must also stay in one hash slot."""
     store = corner.store()
     reader, writer = await _watching(corner.url)
     await every_call(store)
@@ -191,7 +191,7 @@ async def test_guarantee_5_a_read_is_unavailable_until_the_expected_offset_is_pr
 
 
 @story
-async def test_guarantee_5_every_read_notices_lost_keys_and_a_checkpoint_that_went_back(corner: Corner) -> None:
+async def test_guarantee_5_every_read_detects_a_missing_or_rolled_back_checkpoint(corner: Corner) -> None:
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"t": "x"}), Rank("a", "f", "i", 1)], at(5))
     assert await reader.count(0, "i") == 1
@@ -215,7 +215,7 @@ async def test_guarantee_5_every_read_notices_lost_keys_and_a_checkpoint_that_we
 
 
 @story
-async def test_a_slow_read_is_not_failed_by_a_newer_checkpoint_that_a_later_read_saw(corner: Corner) -> None:
+async def test_slow_read_stays_valid_after_a_later_read_sees_a_newer_checkpoint(corner: Corner) -> None:
     """Concurrent reads can finish out of order, and the earlier read is still valid."""
     writer, reader = corner.store(), corner.store()
     await write(writer, Put("a", {"n": 1}))
@@ -329,7 +329,7 @@ async def test_chained_cluster_redirects_are_followed() -> None:
 
 @story
 async def test_guarantee_6_competing_projectors_apply_each_batch_exactly_once(corner: Corner) -> None:
-    """The losers of a race get `duplicate`."""
+    """Projectors that lose the race receive `duplicate`."""
     stores = [corner.store() for _ in range(3)]
 
     async def project(store: RedisStore) -> list[str]:
@@ -442,7 +442,7 @@ async def test_guarantee_7_a_dropped_row_leaves_no_key_behind(corner: Corner) ->
 
 
 @story
-async def test_an_empty_row_exists(corner: Corner) -> None:
+async def test_row_without_fields_still_exists(corner: Corner) -> None:
     """A row without fields or ranks still exists, and an empty `Put` changes nothing."""
     store = corner.store()
     await write(store, Put("a", {}), Put("b", {"x": 1}), Rank("b", "f", "i", 1))
@@ -526,7 +526,7 @@ async def test_guarantee_6_an_idle_projector_notices_a_rolled_back_store(corner:
 
 
 def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
-    """Redis measures the size. Each conversation has ten messages and a different user."""
+    """Redis itself measures the size. Each conversation has ten messages and a different user."""
     line, server = Pipeline(), RedisServer("--appendonly", "no")
     request.addfinalizer(server.remove)
     line.say(
@@ -545,7 +545,7 @@ def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
     assert 100 < (full - empty) / 1_500 <= 1_100
 
 
-def test_a_reset_within_an_exchange_can_be_retried_on_uvloop() -> None:
+def test_connection_reset_raises_unavailable_on_uvloop() -> None:
     async def ask_after_reset() -> None:
         async with Corner().wire().link() as link:
             link._connection._writer.transport.abort()

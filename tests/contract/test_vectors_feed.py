@@ -49,7 +49,7 @@ def test_published_history_is_embedded_before_the_first_search(tell):
     tell(story)
 
 
-def test_a_backlog_is_counted_in_full_but_only_its_head_is_in_memory(tell, monkeypatch):
+def test_backlog_is_fully_counted_but_only_partly_loaded_into_memory(tell, monkeypatch):
     for name in ("_QUEUED_MESSAGES", "_PAGE_FACTS", "BATCH_MESSAGES"):
         monkeypatch.setattr(message_feed, name, 10)
     lengths, enqueue = [], message_feed._Backlog._enqueue
@@ -79,7 +79,7 @@ def test_a_backlog_is_counted_in_full_but_only_its_head_is_in_memory(tell, monke
     tell(story)
 
 
-def test_a_backlog_does_not_delay_memories_erasures_or_searching_users(tell, monkeypatch):
+def test_message_backlog_does_not_delay_memories_erasures_or_searches(tell, monkeypatch):
     async def story(site):
         monkeypatch.setattr(ModelThread, "run_when_idle", lambda *_: asyncio.Future())
         await add_history(site, 150, invoker="bob")
@@ -97,7 +97,7 @@ def test_a_backlog_does_not_delay_memories_erasures_or_searching_users(tell, mon
     tell(story)
 
 
-def test_a_user_who_searches_does_not_wait_for_a_batch_to_fill(tell, monkeypatch):
+def test_messages_of_a_searching_user_are_embedded_without_waiting_for_a_full_batch(tell, monkeypatch):
     async def story(site):
         monkeypatch.setattr(message_feed, "_BATCH_INTERVAL_SECONDS", 3_600)
         monkeypatch.setattr(message_feed, "_POLL_SECONDS", 1.0)  # Let the indexer see the message before the feed does.
@@ -114,7 +114,7 @@ def test_a_user_who_searches_does_not_wait_for_a_batch_to_fill(tell, monkeypatch
     tell(story)
 
 
-def test_the_model_runs_all_urgent_steps_before_a_background_step():
+def test_urgent_model_tasks_run_before_background_tasks():
     async def run(thread):
         steps, gate = [], threading.Event()
         thread.submit(gate.wait)
@@ -169,7 +169,7 @@ def test_messages_embedded_for_a_search_are_not_embedded_again(tell):
     tell(story, qdrant_messages="searched")
 
 
-def test_the_feed_survives_a_foreign_checkpoint_and_a_text_that_fails_to_embed(tell):
+def test_worker_survives_an_invalid_checkpoint_and_a_text_that_fails_to_embed(tell):
     async def story(site):
         index = QdrantVectors(site.client, describe_collection(site.settings, site.worker_model))
         await index.prepare()

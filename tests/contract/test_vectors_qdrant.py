@@ -60,8 +60,8 @@ async def found(vectors: Vectors, scope: Scope = SCOPE) -> dict[str, int]:
 
 
 @told
-async def test_a_zombies_upsert_does_not_restore_a_removed_point(shared: qdrants.OwnLoop) -> None:
-    """The marker is stored in the collection, so it blocks any late writer."""
+async def test_stale_workers_upsert_does_not_restore_a_removed_point(shared: qdrants.OwnLoop) -> None:
+    """The removal marker is stored in the collection, so it blocks late writes from any process."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [point(1)], [], 5)
     await heir.checkpoint(0)
@@ -72,7 +72,7 @@ async def test_a_zombies_upsert_does_not_restore_a_removed_point(shared: qdrants
 
 
 @told
-async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants.OwnLoop) -> None:
+async def test_stale_workers_upsert_does_not_replace_a_newer_version(shared: qdrants.OwnLoop) -> None:
     """Each write is conditional on the version, which the server checks."""
     zombie, heir = another(shared), another(shared)
     await heir.apply(0, [point(1, version=4, seed=4), point(2, version=1)], [], 5)
@@ -83,7 +83,7 @@ async def test_a_zombies_upsert_does_not_replace_a_newer_version(shared: qdrants
 
 
 @told
-async def test_a_checkpoint_moves_only_if_its_writer_saw_the_current_value(shared: qdrants.OwnLoop) -> None:
+async def test_checkpoint_is_updated_with_compare_and_set(shared: qdrants.OwnLoop) -> None:
     """A stale worker can neither advance nor rewind the checkpoint."""
     zombie, heir = another(shared), another(shared)
     await zombie.apply(0, [], [], 5)
@@ -195,8 +195,8 @@ async def test_a_model_is_recognised_regardless_of_its_path(shared: qdrants.OwnL
 
 
 @told
-async def test_the_server_gets_no_owner_names_and_keeps_no_removed_vector(shared: qdrants.OwnLoop) -> None:
-    """A removed vector must be overwritten, not just marked."""
+async def test_server_stores_no_owner_names_or_removed_vectors(shared: qdrants.OwnLoop) -> None:
+    """A removed vector must be overwritten, not just marked as deleted."""
     made, scope = another(shared), Scope("acme", "agent-of-secrets", "invoker-of-secrets")
     await made.apply(0, [point(1, scope=scope), point(2, scope=scope)], [], 1)
     await made.apply(0, [], [identifier(1)], 2)
@@ -268,7 +268,7 @@ async def test_an_unreachable_server_raises_unavailable() -> None:
 def test_a_server_that_rejects_requests_raises_unavailable_with_the_reason(
     status: int, says: object, must: str
 ) -> None:
-    """An old server would ignore the condition of a write, so it is never written to."""
+    """An old server would ignore write conditions, so the adapter never writes to it."""
 
     @story
     async def told() -> None:
@@ -283,7 +283,7 @@ def test_a_server_that_rejects_requests_raises_unavailable_with_the_reason(
 
 
 @told
-async def test_a_crowded_scope_is_searched_through_the_servers_index(shared: qdrants.OwnLoop) -> None:
+async def test_large_scope_uses_approximate_search(shared: qdrants.OwnLoop) -> None:
     """Search is approximate above the size limit, and exact below it or on request."""
     asked: list[bool] = []
     query_points = shared.client.query_points

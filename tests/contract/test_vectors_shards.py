@@ -67,7 +67,7 @@ async def restore_shard(site, snapshot, shard):
         await site.client.upsert(site.collection, select(snapshot))
 
 
-def test_guarantee_7_a_shard_that_is_restored_alone_is_replayed(tell):
+def test_guarantee_7_restoring_a_single_shard_triggers_a_replay(tell):
     async def story(site):
         await add_texts(site, "eve", 12)
         async with site.run_worker():

@@ -135,7 +135,7 @@ def target(server: Server) -> Iterator[Target]:
 
 
 def test_every_openapi_example_is_accepted(learning_server: Server, language_model, tenant: str) -> None:
-    """The other tests corrupt these examples, so each must first succeed as it is documented."""
+    """Other tests corrupt these examples, so each must first succeed unmodified."""
     server = learning_server
     language_model.reset()
     with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
@@ -184,7 +184,7 @@ def test_guarantee_10_a_body_beyond_the_limit_is_refused_on_every_route(target: 
 
 
 def test_guarantee_10_a_field_of_the_wrong_type_is_rejected(target: Target) -> None:
-    """Each field of each route is given every type of JSON that its schema does not allow, or left out if required."""
+    """Each field of each route is sent with every JSON type that its schema forbids, and omitted if it is required."""
     before = target.state()
     tried = 0
     for route in target.routes:
@@ -207,7 +207,7 @@ def test_guarantee_10_a_field_of_the_wrong_type_is_rejected(target: Target) -> N
 
 
 def _allowed(target: Target, schema: dict[str, Any]) -> set[str]:
-    """Return the types of JSON that a schema allows; an integer is a number as well."""
+    """Return the JSON types that a schema allows. `number` also allows integers."""
     schema = target.resolved(schema)
     if "anyOf" in schema:
         return set().union(*(_allowed(target, one) for one in schema["anyOf"]))
@@ -266,7 +266,7 @@ _JSON = st.recursive(
 @settings(max_examples=scale_examples(150), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
 def test_guarantee_10_arbitrary_json_never_causes_a_5xx(target: Target, data: st.DataObject) -> None:
-    """Random JSON is put into the examples' fields, and into unknown fields."""
+    """Random JSON is inserted into both known and unknown fields of the examples."""
     route = data.draw(st.sampled_from([r for r in target.routes if "{" not in r.path and "search" not in r.path]))
     names = st.sampled_from(sorted(route.schema["properties"])) | st.text(max_size=8)
     body = {**route.example, **data.draw(st.dictionaries(names, _JSON, min_size=1, max_size=3))}
@@ -371,7 +371,7 @@ def test_huge_paging_numbers_are_accepted(target: Target) -> None:
 def test_guarantee_10_unknown_paths_and_methods_get_404_or_405_without_a_redirect(
     target: Target, method: str, path: str, status: int
 ) -> None:
-    """The framework's errors have a body too, and no trailing slash is added or removed."""
+    """Framework errors also have a body, and trailing slashes never cause a redirect."""
     answer = target.http.send(method, path)
     assert answer.status_code == status or (path == "/api/v2/memory/new/" and answer.status_code == 405)
     if answer.status_code == 405:

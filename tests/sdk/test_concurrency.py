@@ -56,7 +56,7 @@ def test_guarantee_4_concurrent_appends_lose_nothing(session: Session) -> None:
 
 
 def test_guarantee_4_only_one_concurrent_update_of_an_event_with_the_same_token_succeeds(session: Session) -> None:
-    """The other seven updates get 422."""
+    """The other seven concurrent updates are rejected with 422."""
     for turn in range(5):
         event = session.post_event({"content": "first"}, AGENT)
 
@@ -76,7 +76,7 @@ def test_guarantee_4_only_one_concurrent_update_of_an_event_with_the_same_token_
 
 
 def test_guarantee_4_only_one_concurrent_update_of_a_session_with_the_same_version_succeeds(session: Session) -> None:
-    """The other seven updates get 409."""
+    """The other seven concurrent updates are rejected with 409."""
     space = known(session.memory_space_id)
     for turn in range(1, 6):
 

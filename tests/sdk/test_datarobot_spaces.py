@@ -23,7 +23,7 @@ def _public(model: type) -> set[str]:
 
 
 def test_every_public_sdk_method_is_covered() -> None:
-    """A method that a newer SDK adds must not go untested."""
+    """Fails if a newer SDK adds a method that this suite does not cover."""
     assert _public(MemorySpace) == {"create", "list", "get", "update", "delete"}
     events = {"post_event", "events", "update_event", "post_events", "update_events"}
     assert _public(Session) == {"create", "list", "get", "update", "delete"} | events
@@ -148,7 +148,7 @@ def test_a_duplicate_key_error_identifies_the_existing_space(connect: Connect, t
     assert MemorySpace.create(deduplication_key="K1").id != first.id
 
 
-def test_one_concurrent_creator_wins_and_the_others_adopt_its_space(connect: Connect, tenant: str) -> None:
+def test_concurrent_creates_with_the_same_key_produce_one_space(connect: Connect, tenant: str) -> None:
     connect(tenant)
 
     def create(number: int) -> tuple[str, str | None]:
@@ -211,7 +211,7 @@ def test_out_of_range_paging_parameters_return_422(v2: Http, query: str) -> None
 
 
 def test_a_list_reports_offset_limit_and_total(v2: Http) -> None:
-    """The ORM reads `total`; without parameters a page is the first 100."""
+    """The ORM relies on `total`. By default, a page holds the first 100 items."""
     for _ in range(3):
         v2.post("/memory/new/")
     whole = v2.get("/memory/").json()

@@ -28,7 +28,7 @@ def hidden(space: MemorySpace, session: Session) -> bool:
 def test_a_retention_of_zero_days_erases_a_whole_category_at_the_next_sweep(
     server: Server, sap: AgentMemoryClient, tenant: str
 ) -> None:
-    """Nothing is erased before the sweep, and nothing of another category."""
+    """Nothing is erased before the sweep, and other categories are unaffected."""
     sap.add_memory(agent_id="a", invoker_id="b", content="The user prefers dark mode.")
     sap.add_message(agent_id="a", invoker_id="b", message_group="g", role="USER", content="Good morning")
     sap.update_retention_config(memory_days=0)

@@ -40,7 +40,7 @@ def sync(talk, messages, **options):
     return [held.state for held in talk.sync(messages, **options)]
 
 
-def test_a_history_is_stored_once_with_its_steps_and_without_instructions(ann, talk):
+def test_synced_history_is_stored_once_with_tool_calls_but_without_system_messages(ann, talk):
     history = [
         {"role": "system", "content": "Be brief."},
         *hold("Where is my order?"),
@@ -71,7 +71,7 @@ def test_an_erased_message_is_reported_as_gone_and_never_stored_again(memory, an
     assert list_live_texts(copy) == ["Cake?"]
 
 
-def test_a_resent_history_does_not_bring_back_an_erased_person(memory, ann, talk):
+def test_resending_a_history_does_not_recreate_an_erased_user(memory, ann, talk):
     talk.sync(hold("Tea?", "Green."), store=True)
     ann.forget()
     assert sync(talk, hold("Tea?", "Green."), store=True) == ["gone", "gone"]
@@ -79,7 +79,7 @@ def test_a_resent_history_does_not_bring_back_an_erased_person(memory, ann, talk
     assert memory.people() == []
 
 
-def test_a_message_that_is_added_with_a_ref_gets_a_receipt(talk):
+def test_sync_detects_the_erasure_of_a_message_added_with_a_ref(talk):
     talk.delete_message(talk.add("user", "Tea?", metadata={"mnemolog.ref": "Tea?"}).id)
     assert sync(talk, hold("Tea?")) == ["gone"]
 
@@ -128,7 +128,7 @@ def test_new_answer_that_quotes_an_erased_message_is_withdrawn(ann, talk):
     assert "XX6666" not in ann.context("refund account at Fenwick Bank").text
 
 
-def test_a_fork_abandons_later_messages_but_a_trimmed_history_does_not(talk):
+def test_forked_history_withdraws_later_messages_but_a_trimmed_one_does_not(talk):
     history = hold("Tea?", "Green.", "Cake?", "Lemon.", "Milk?", "No.")
     talk.sync(history, store=True)
     talk.sync(history[:1] + history[4:])
@@ -140,7 +140,7 @@ def test_a_fork_abandons_later_messages_but_a_trimmed_history_does_not(talk):
     assert sync(talk, history, is_whole=False) == ["stored"] * 2 + ["abandoned"] * 4
 
 
-def test_a_return_to_a_branch_reinstates_it_and_abandons_the_other(talk):
+def test_switching_back_to_a_branch_reinstates_it_and_withdraws_the_other(talk):
     first, second = hold("Dose?", "5000 mg.", "Sure?", "Yes."), hold("Dose?", "250 mg.")
     for history in (first, second, first[:2], second, first):
         talk.sync(history, store=True)

@@ -1,4 +1,4 @@
-"""Guarantee 8: what one tenant owns, no other can read, change, count, search or detect, through any route.
+"""Guarantee 8: no tenant can read, change, count, search or detect another tenant's data through any route.
 
 The routes come from the OpenAPI document, so a new route is either tested or fails this suite.
 """
@@ -135,7 +135,7 @@ def parties(request: pytest.FixtureRequest, server: Server, tenant: str) -> Iter
 
 
 def _operations(party: Party) -> list[tuple[str, str, Any]]:
-    """Return (method, path, example of a body) of every operation that is documented."""
+    """Return the method, path and example body of every documented operation."""
     paths = party.v1.get("/openapi.json").json()["paths"]
     found = []
     for path, methods in paths.items():

@@ -31,7 +31,7 @@ def texts(entries):
     return [entry.text.removeprefix("Noted: ") for entry in entries]
 
 
-def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, language_model):
+def test_erasing_a_message_erases_memories_learned_in_the_same_batch(memory, language_model):
     talk = memory.conversation("chat", user="ann")
     secret, small_talk, tea = (talk.add("user", text) for text in ("I have gout.", "Nice day", "I like tea."))
 
@@ -43,7 +43,7 @@ def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, lang
     assert learned.conversation == "chat"
     assert memory.origin(learned.id).sources == [tea]
 
-    # The memory does not cite the small talk, but the model has seen both in one request.
+    # The memory does not cite the small talk, but the model saw both messages in one request.
     talk.delete_message(small_talk.id)
     assert memory.list() == memory.list(retired=True) == []
 
@@ -54,7 +54,7 @@ def test_erasing_a_message_erases_what_was_learned_together_with_it(memory, lang
     assert "Note drinks." in last_request["messages"][0]["content"]
 
 
-def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_model):
+def test_learning_dates_messages_in_the_requested_time_zone(memory, language_model):
     talk = memory.conversation("chat", user="ann")
     talk.add("user", "I see the dentist tomorrow.", created="2026-06-10T08:00+09:00")
     with pytest.raises(Invalid, match="unknown time zone 'Seoul'"):
@@ -177,7 +177,7 @@ def test_retired_and_expired_memories_are_hidden_from_reads(learning_server, mem
     assert [entry.retired for entry in memory.list(retired=True)] == ["removed", "expired"]
 
 
-def test_a_search_of_the_past_finds_a_memory_until_its_retirement(memory, expired, retired):
+def test_point_in_time_search_finds_a_memory_only_before_its_retirement(memory, expired, retired):
     added, removed = memory.history(retired.id)
     assert (added.retired, removed.retired) == (None, "removed")
 

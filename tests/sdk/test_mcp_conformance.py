@@ -71,7 +71,7 @@ def test_the_conformance_suite_has_only_the_expected_failures(
     if suite is None:
         pytest.skip("no conformance suite: npm install --global @modelcontextprotocol/conformance@0.2.0-alpha.12")
 
-    # A server's first request for MCP may take long on a busy machine, and the suite has time limits of its own.
+    # Warm up the server: its first MCP request can be slow on a busy machine, and the suite has its own timeouts.
     ping = {"jsonrpc": "2.0", "id": 1, "method": "ping"}
     accept = {"accept": "application/json, text/event-stream"}
     httpx.post(f"{open_server.url}/mcp", json=ping, headers=accept, timeout=200, trust_env=False).raise_for_status()

@@ -34,7 +34,6 @@ class TestServer(Remembers):
 
 
 def test_guarantee_8_a_users_token_sees_only_that_user(small_server: Server, tenant: str) -> None:
-    """The tenant's own token sees both users."""
     tokens = {user: small_server.token(tenant, user) for user in ("ann", "bob")}
     with (
         Memory(small_server.url, token=tokens["ann"]) as ann,
@@ -119,7 +118,7 @@ def test_guarantee_4_concurrent_puts_of_one_key_leave_one_memory_with_gapless_ve
     assert entry.version == len(accepted) >= 8 * 6
 
 
-def test_an_imported_procedure_is_recalled_whole_and_stays_retired(
+def test_imported_procedure_is_recalled_in_full_and_stays_retired_after_reimport(
     runtime: Runtime, tenant: str, tmp_path: Path
 ) -> None:
     """Importing again changes nothing, and adding a paragraph to the page does not restore the retired steps."""

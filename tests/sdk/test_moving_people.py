@@ -1,4 +1,4 @@
-"""After an import into an empty tenant, a user's data exports and corrects identically, on both runtimes."""
+"""A user who is imported into an empty tenant has the same export and the same corrections, on both runtimes."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""The programs of `docs/connect/sdks.md` run as printed, with a test's address and credentials."""
+"""Run the programs in `docs/connect/sdks.md`, changing only the address and credentials."""
 
 import pytest
 

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.sdk
 
 
 def test_an_admin_can_place_a_hold_without_seeing_the_data(program: Http, small_server: Server, tenant: str) -> None:
-    """The `admin` right is sufficient, but a user-scoped admin cannot hold another user."""
+    """The `admin` right is sufficient, but a user-scoped admin cannot place a hold on another user."""
     program.post("/memories", {"user": "ann", "text": "Ann likes tea"})
     admin = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")
     bound = small_server.operate("tokens", "create", "--tenant", tenant, "--role", "admin", "--user", "bob")
@@ -38,7 +38,7 @@ def program(small_server: Server, tenant: str) -> Iterator[Http]:
         yield http
 
 
-def test_a_person_is_listed_exported_held_and_erased(program: Http) -> None:
+def test_user_can_be_listed_exported_placed_on_hold_and_erased(program: Http) -> None:
     """Each operation covers all agents. A hold blocks the erasure until it is released."""
     for agent in ("planner", "support"):
         made = program.post("/memories", {"user": "ann", "agent": agent, "text": f"{agent}: Ann likes tea"})

@@ -99,7 +99,7 @@ def test_guarantee_8_two_users_of_a_tenant_cannot_see_each_others_data(small_ser
                 url += "?session=g"
             if "{" in path:
                 response = bob.send(method, url, example, headers=headers)
-                is_by_name = "{name}" in path  # Each user has their own conversation names.
+                is_by_name = "{name}" in path  # Conversation names are scoped per user.
                 assert is_by_name or response.status_code in {403, 404}, (method, path)
                 assert "oak" not in response.text
         for path in ("/memories", "/sessions", "/events", "/conversations/none/messages"):

@@ -1,4 +1,4 @@
-"""One program gives the same answers on a folder and on a server of each runtime, scores included."""
+"""The same program returns the same results and scores on a folder and on each runtime's server."""
 
 from __future__ import annotations
 

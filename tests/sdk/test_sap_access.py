@@ -24,7 +24,7 @@ ZONE = "provider"
 
 @pytest.fixture
 def _named_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let this process resolve `*.localhost`, which Debian's resolver does not; the SDK stays as it is."""
+    """Resolve `*.localhost` in this process, because Debian's resolver does not. The SDK itself is not patched."""
     resolve = socket.getaddrinfo
 
     def resolve_local(host: Any, *rest: Any, **named: Any) -> Any:
@@ -154,7 +154,7 @@ def test_every_request_without_a_valid_token_gets_401_with_a_body(server: Server
 
 
 def test_oauth_and_api_tokens_work_on_both_apis(server: Server, tenant: str) -> None:
-    """The scheme's name is case-insensitive."""
+    """The authorization scheme is case-insensitive."""
     oauth, api = token_of(server, server.client(tenant)), server.token(tenant)
     with Http(server.url, {}) as http:
         for scheme in ("Bearer", "bearer", "BEARER"):
@@ -243,7 +243,7 @@ def test_guarantee_8_each_subscriber_is_a_separate_tenant(server: Server, tenant
 def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
     server: Server, tenant: str, sap_clients: Clients
 ) -> None:
-    """With `--subscribers`, other labels are rejected."""
+    """With `--subscribers`, unlisted host labels are rejected."""
     plain = server.client(tenant)
     sap_clients(plain).add_memory("a", "i", "of the tenant")
     for label in ("acme", ZONE):
@@ -255,7 +255,7 @@ def test_a_host_label_selects_a_tenant_only_for_clients_with_an_identity_zone(
         _subscriber(sap_clients, server, limited, "other").count_memories()
 
 
-def test_the_host_selects_the_tokens_tenant(server: Server, tenant: str) -> None:
+def test_hostname_selects_the_tenant_of_a_token(server: Server, tenant: str) -> None:
     """The identity zone, an IP address or a single-label host selects the provider. Other hosts select a subscriber."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     with Http(server.url, bearer(token_of(server, credentials, "acme.example.com"))) as acme:

@@ -46,7 +46,7 @@ def test_a_retried_turn_gets_its_own_answer_even_when_turns_overlap(talk):
     assert list_contents(talk.begin_turn("Italy?")) == ["France?", "Paris.", "Spain?", "Madrid.", "Italy?"]
 
 
-def test_a_tool_call_is_not_the_answer(talk):
+def test_tool_call_does_not_count_as_the_final_answer(talk):
     talk.begin_turn("Rain?", idempotency_key="1").finish({"role": "assistant", "tool_calls": [{"id": "c"}]})
     again = talk.begin_turn("Rain?", idempotency_key="1")
     assert again.answer is None
@@ -85,7 +85,7 @@ def test_idempotency_key_cannot_be_reused_to_regenerate_another_answer(talk):
     assert list_texts(talk) == ["Tea?", "Yes.", "Cake?", "No."]
 
 
-def test_a_reply_without_text_replaces_nothing_and_is_reported(talk, caplog):
+def test_regeneration_without_text_keeps_the_old_answer_and_logs_a_warning(talk, caplog):
     old = talk.begin_turn("Tea?").finish("Green.")
     talk.regenerate(old.id).finish([{"type": "thinking", "thinking": "Hm"}])
     assert "has no text" in caplog.text
@@ -186,7 +186,7 @@ def test_replaced_answer_under_a_legal_hold_is_kept_but_excluded_from_prompts(se
     assert "Green" not in str(talk.begin_turn("Green?", threshold=0).messages[:-1])
 
 
-def test_a_regeneration_brings_back_nothing_that_was_undone_or_erased(memory, talk):
+def test_regeneration_does_not_restore_undone_or_erased_data(memory, talk):
     old = talk.begin_turn("My account is 6666.").finish("Noted.")
     turn = talk.regenerate(old.id)
     with pytest.raises(NotFound):

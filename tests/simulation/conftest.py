@@ -1,7 +1,7 @@
-"""`make simulate ARGS="--seed N"` reruns one world, and `--runs N` runs N (550 in `make test-all`).
+"""`make simulate ARGS="--seed N"` reruns one simulation, and `--runs N` runs N (550 in `make test-all`).
 
-The worlds are always the same, so that a run depends only on the commit. With `--nightly NUMBER`, all but the first 50
-take their seeds from that number, and look for new faults.
+The seeds are fixed, so results depend only on the commit. With `--nightly NUMBER`, all but the first 50 seeds are
+derived from that number, to look for new bugs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import pytest
 
 RUNS = 550
 _BLOCK = 50
-"""Maximum worlds per test, because each test has a time limit."""
+"""The maximum number of simulations per test, because each test has a time limit."""
 _SEEDS_OF_A_NIGHT = 1_000_000
 
 
@@ -24,7 +24,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Give each test its seeds: blocks of them in a normal run, a single one to reproduce."""
+    """Parametrize each test with blocks of seeds, or with a single seed when reproducing a failure."""
     if "seeds" not in metafunc.fixturenames:
         return
     if (seed := _asked(metafunc.config, "seed")) is not None:

@@ -41,7 +41,7 @@ EXCUSED_CALLS = {
     "Session": "",
     "Turn": "describe_tools mark_cache resume",
 }
-"""The calls that need no row, because they store nothing."""
+"""Calls that need no example, because they store nothing."""
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +78,7 @@ def called(engine):
 
 
 def require_no_breach(breaches):
-    """Fail on breaches that no known limit covers. `python -m tests.support.laws STORY` reruns one."""
+    """Fail on any violation that is not a known limitation. `python -m tests.support.laws STORY` reruns one."""
     if report := "\n".join(str(breach) for breach in breaches if not find_limit(breach)):
         pytest.fail(report, pytrace=False)
 
@@ -124,7 +124,7 @@ def test_random_stories(engine, pytestconfig, block):
 
 
 def test_on_kafka(kafka, learner_url, exported_models, tmp_path, request):
-    """The examples without world events hold on the distributed runtime, over HTTP."""
+    """Run the examples that need no store-wide events on the distributed runtime, over HTTP."""
     redis = RedisServer()
     request.addfinalizer(redis.remove)
     runtime = Distributed(tmp_path, exported_models, kafka, {"redis": redis.url, "qdrant": qdrants.named()})
@@ -143,7 +143,7 @@ def test_every_public_write_method_is_covered_by_an_example(called):
     assert not [f"{kind.__name__}.{name}" for kind, name in missing if name not in EXCUSED_CALLS[kind.__name__].split()]
 
 
-def test_every_row_has_an_example():
+def test_every_action_has_an_example():
     assert {step.row for story in EXAMPLES.values() for step in parse_story(story)} == ROWS.keys()
 
 
@@ -156,7 +156,7 @@ def test_every_adapter_is_covered_and_every_reader_returns_data(engine, called):
 
 
 def test_every_known_limitation_is_still_reproducible(engine):
-    """An obsolete limit could hide a new fault."""
+    """An obsolete known limitation could mask a new bug."""
     breaches = engine.play(parse_story(limit.example) for limit in LIMITS)
     require_no_breach(breaches)
     assert not [limit.reason for limit in LIMITS if not any(map(limit.covers, breaches))]

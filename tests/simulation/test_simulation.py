@@ -30,12 +30,12 @@ pytestmark = pytest.mark.simulation
 
 STEPS = 70
 SQLITE_INTERVAL = 40
-"""One world in this many runs on SQLite, which is dozens of times slower than memory."""
+"""One in this many simulations runs on SQLite, which is dozens of times slower than memory."""
 
 
 @cache
 def collect_failures(seeds: range) -> dict[str, list[str]]:
-    """Simulate a world for each seed, and return the failures by invariant."""
+    """Run a simulation for each seed, and return the failures grouped by invariant."""
     failures: dict[str, list[str]] = defaultdict(list)
     for seed in seeds:
         asyncio.run(_simulate(seed, failures))

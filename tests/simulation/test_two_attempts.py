@@ -157,7 +157,7 @@ class Shop:
 
 @pytest.mark.parametrize("switches_at", ["requests", "writes"])
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_in_every_order_each_tool_acts_once_and_one_answer_is_shown(monkeypatch, name, switches_at):
+def test_concurrent_attempts_run_each_tool_once_and_show_one_answer_in_any_order(monkeypatch, name, switches_at):
     send, send_envelopes = Memory.send, CommandBus.send_envelopes
     pauses_at_write = set()
 

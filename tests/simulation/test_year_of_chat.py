@@ -1,6 +1,6 @@
 """Over a year of chat, no prompt contains withdrawn text, an uncorrected old statement or a duplicate line.
 
-Innocent answers survive every undo and erasure.
+Unrelated answers survive every undo and erasure.
 """
 
 import os

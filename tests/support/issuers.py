@@ -76,7 +76,6 @@ class Issuer:
         return {"keys": [{**_public(key), "kid": name, "use": "sig"} for name, key in self.keys.items()]}
 
     def answer(self, path: str) -> bytes:
-        """Return the response body for a path."""
         self.asked.append(path)
         if path in self.answers:
             return self.answers[path]

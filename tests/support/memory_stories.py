@@ -1,4 +1,4 @@
-"""Shared tests of `Memory`, run against every kind of backend."""
+"""Shared tests for `Memory`, run against every kind of backend."""
 
 from __future__ import annotations
 

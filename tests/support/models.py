@@ -119,7 +119,7 @@ def chat(handler, text="Noted."):
 
 
 def said(handler: BaseHTTPRequestHandler, content: object, finish_reason: str = "stop") -> None:
-    """Write a chat completion with this content."""
+    """Respond with a chat completion that has this content."""
     choice = {"message": {"role": "assistant", "content": content}, "finish_reason": finish_reason}
     written(handler, 200, json.dumps({"choices": [choice], "usage": {"total_tokens": TOKENS}}).encode())
 
@@ -135,7 +135,7 @@ def written(handler: BaseHTTPRequestHandler, status: int, body: bytes, **headers
 
 @contextmanager
 def serving(*, passes_controls: bool = False) -> Iterator[Model]:
-    """Serve a model on a free port of this machine."""
+    """Serve a fake model on a free local port."""
     model = Model(passes_controls=passes_controls)
 
     def answer(request: WebRequest) -> None:

@@ -26,7 +26,7 @@ class Partition:
         self.now = NOON
 
     def record(self, command: Command, *, key: str = "", by: str = "client/sb", at: int = 0) -> CommandRecord:
-        """Return the record of a command at the log's next offset."""
+        """Return a command's record at the log's next offset."""
         identifier = key or f"command-{self.said}"
         slot = slot_of_command("acme", identifier, command) or 0
         secret = hashlib.sha256(identifier.encode()).digest()

@@ -47,7 +47,6 @@ class RedisServer:
     name = "Redis"
 
     def __init__(self, *settings: str, port: int = 0) -> None:
-        """Start the server with extra command line settings."""
         try:
             program = redis_program()
         except CannotStart as error:
@@ -161,7 +160,6 @@ SHARED = {"redis": shared_redis, "kvrocks": shared_kvrocks}
 
 @contextmanager
 def run_cluster() -> Iterator[str]:
-    """Run a cluster, and yield the URL of its first node."""
     with run_nodes() as nodes:
         yield f"redis://127.0.0.1:{next(iter(nodes))}"
 

@@ -22,7 +22,6 @@ class Corner:
     """A unique key namespace on a Redis server."""
 
     def __init__(self, url: str | None = None) -> None:
-        """Use the shared server by default."""
         self.url = url or shared_redis()
         self.app = f"test-{uuid.uuid4().hex}"
         self._opened: list[RedisTransport | RedisStore] = []
@@ -34,7 +33,6 @@ class Corner:
         return opened
 
     def wire(self) -> RedisTransport:
-        """Return a new transport to the server."""
         opened = RedisTransport(client.connect(self.url))
         self._opened.append(opened)
         return opened

@@ -25,7 +25,7 @@ _PROGRAMS = {"mnemolog": main, "mnemolog-verify": verifier.main}
 
 @dataclass(frozen=True)
 class Block:
-    """A block of code, with the output that its page shows, if any."""
+    """A code block, with its documented output, if any."""
 
     language: str
     code: str
@@ -155,7 +155,7 @@ class Terminal:
         return self._started[-1]
 
     def paste(self, printed):
-        """Set the variables that a command has printed."""
+        """Export the variables that a command printed."""
         for name, value in re.findall(r"(MNEMOLOG_\w+)=(\S+)", printed):
             self._patch.setenv(name, value)
 

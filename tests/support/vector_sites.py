@@ -34,14 +34,14 @@ ANN = Scope("acme", "bot", "ann")
 
 
 class Views(MemoryStore):
-    """The store as a worker opens it."""
+    """A test double for the store that a worker opens."""
 
     def expect(self, partition, end):
         """Do nothing, because this store never loses data."""
 
 
 class Log(MemoryLog):
-    """The log as a worker opens it."""
+    """A test double for the log that a worker opens."""
 
     def pass_markers(self, _partition, offset):
         return offset

@@ -26,7 +26,6 @@ def open_feed(pipeline: Pipeline) -> LogChanges:
 
 
 def read_backwards(feed: LogChanges, change_filter: ChangeFilter = ACME, limit: int = 3) -> list[Any]:
-    """Return all changes, page by page."""
     found: list[Any] = []
     before = None
     while True:

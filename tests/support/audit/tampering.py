@@ -74,21 +74,20 @@ def double_fact(database: sqlite3.Connection, dice: random.Random) -> str:
 
 
 def truncate(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Truncate the log by at least one fact."""
+    """Remove at least one fact from the end of the log."""
     at = dice.choice(_facts(database)[-20:])[0]
     database.execute('DELETE FROM facts WHERE "offset" >= ?', (at,))
     return f"from {at} on"
 
 
 def remove_stream(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Remove every trace of a stream."""
     name = dice.choice(sorted({row[2] for row in _facts(database)}))
     database.execute("DELETE FROM facts WHERE stream = ?1 OR substr(key, 1, length(?1) + 1) = ?1 || '@'", (name,))
     return f"without {name}"
 
 
 def rewrite_the_end(database: sqlite3.Connection, dice: random.Random) -> str:
-    """Change a stream's last fact, and recompute its link and chain as a sequencer would."""
+    """Change a stream's last fact, and recompute its hashes as a sequencer would."""
     last = {row[2]: row for row in _facts(database)}
     at, key, stream, text, value = dice.choice(list(last.values()))
     headers = json.loads(text)

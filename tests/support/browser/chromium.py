@@ -1,6 +1,6 @@
 """A real Chromium, controlled through the DevTools protocol over a pipe.
 
-`MNEMOLOG_TEST_CHROMIUM` may name the program; else it is looked for on the PATH. Every wait is for a condition.
+Set `MNEMOLOG_TEST_CHROMIUM` to its path, or it is looked up on the PATH. All waits poll for a condition.
 """
 
 from __future__ import annotations
@@ -147,7 +147,6 @@ class Tab:
         return self._browser.ask(method, self._session, **parameters)
 
     def size(self, width: int, height: int) -> None:
-        """Set the size of the window, in CSS pixels."""
         self.ask("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
 
     def media(self, **features: str) -> None:

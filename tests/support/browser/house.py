@@ -90,7 +90,6 @@ class House:
             resource.prlimit(self.server.pid, resource.RLIMIT_FSIZE, before)
 
     def again(self) -> None:
-        """Restart the server on the same port."""
         self.server = self._started(int(self.server.url.rpartition(":")[2]))
 
     def set(self, moment: datetime | None) -> None:

@@ -63,7 +63,7 @@ class _Interruption(ExitStack):
         self._error = error
         self.meanwhile = None
         self.place = ""
-        """Where the work was interrupted, such as "before MemoryLog.commit"; empty if it was not."""
+        """Where the operation was interrupted, such as "before MemoryLog.commit", or empty if it was not."""
 
     def __enter__(self):
         for port in self._ports:

@@ -49,7 +49,7 @@ class _Clock:
 
 @cache
 def make_workload():
-    """Return commands with several facts, a conflict, erasures, a retry, and batches that end without a fact."""
+    """Return commands that cover multiple facts, a conflict, erasures, a retry, and batches that end without a fact."""
     pipeline = Pipeline()
     commands = []
 

@@ -140,13 +140,13 @@ class MemoryLog:
         ]
 
     def lose(self, partition: int, start: int) -> None:
-        """Remove the facts from an offset on, as if a power loss hit a single broker that had not flushed them."""
+        """Remove the facts from an offset onwards, simulating a power loss on a broker that had not flushed them."""
         here = self._partitions[partition]
         here.facts = [record for record in here.facts if record.offset < start]
         here.following_fact = min(here.following_fact, start)
 
     def expire(self, partition: int, below: int) -> None:
-        """Remove the commands below an offset, decided or not, as retention by time does."""
+        """Remove all commands below an offset, even undecided ones, as time-based retention does."""
         here = self._partitions[partition]
         here.first_command = max(here.first_command, below)
         here.commands = [record for record in here.commands if record.offset >= below]

@@ -43,7 +43,6 @@ class MemorySnapshot:
         return True
 
     def clear(self) -> None:
-        """Delete everything except the key."""
         self._all = empty_delta()
         self._stand = (0, START, "")
 

@@ -1,7 +1,7 @@
-"""`make kill`: every process killed and cut off under load, many times (`python -m tests.support.killing --runs 10`).
+"""`make kill`: repeatedly kill and disconnect every process under load (`python -m tests.support.killing --runs 10`).
 
-Each run kills or cuts off one process, waits until the others have taken over, and checks the whole log and all views.
-The load does not wait for the deployment, so choose a `--rate` that the machine can sustain, such as 100 on two cores.
+Each run kills or disconnects one process, waits until the others have taken over, and checks the whole log and all
+views. The load has no backpressure, so choose a `--rate` that the machine can sustain, such as 100 on two cores.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Network cuts: one process loses its connection to one server under load, while people are erased.
+"""Network cuts: one process loses its connection to one server under load, while users are being erased.
 
-A cut delivers nothing and raises no error. With late delivery, everything sent arrives when the cut ends. Each function
-returns the longer of the takeover time and the recovery time.
+A cut drops traffic without raising an error. With late delivery, everything sent arrives when the cut ends. Each
+function returns the longer of the takeover time and the recovery time.
 """
 
 import asyncio

@@ -63,7 +63,6 @@ class Load:
     """Generates load in background threads. `acknowledged` maps each command id to its facts' streams and subjects."""
 
     def __init__(self, cluster: Cluster, gateways: Callable[[], list[str]], rate: int) -> None:
-        """Take the cluster, a function that returns the gateway addresses, and the commands per second."""
         self._cluster, self._gateways, self._rate = cluster, gateways, rate
         self.acknowledged: dict[str, tuple[tuple[str, str], ...]] = {}
         self.refused: dict[str, str] = {}
@@ -118,7 +117,7 @@ class Load:
     # ---- agents on the topics ----------------------------------------------------------------------------------------
 
     async def _agents(self) -> None:
-        """Open a session in each partition, then append events and add memories at the rate."""
+        """Open a session in each partition, then append events and add memories at the configured rate."""
         log, listening = KafkaLog(self._cluster), KafkaLog(self._cluster)
         await log.start()
         await listening.start()

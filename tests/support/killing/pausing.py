@@ -28,7 +28,7 @@ class Chat:
         return httpx.post(self._url + path, json={"user": "chatter", **body}, timeout=TIMEOUT, trust_env=False)
 
     def ask(self, kind: str) -> httpx.Response:
-        """Begin a turn, or ask for a context or a search."""
+        """Start a turn, or request a context or a search."""
         if kind == "turn":
             return self.post(f"/conversations/{uuid.uuid4()}/turns", question="Any peanuts?")
         return self.post({"context": "/context", "search": "/memories/search"}[kind], query="Any peanuts?")

@@ -134,7 +134,7 @@ class Deployment:
         qdrant: QdrantServer | None = None,
         **more: str,
     ) -> None:
-        """Take the servers, folder, roles and extra variables. With a Qdrant, the `vectors` role is added."""
+        """Configure the servers, folder, roles and extra variables. With Qdrant, the `vectors` role is added."""
         self.kafka = kafka
         self.redis = redis
         self.qdrant = qdrant
@@ -213,7 +213,7 @@ class Deployment:
         return {f"MNEMOLOG_{server.upper()}": path.url for (one, server), path in self._paths.items() if one == owner}
 
     def replace_gateway(self, number: int) -> None:
-        """Kill a gateway with -9 and start another in its place."""
+        """Kill a gateway with SIGKILL and start a replacement."""
         self.gateways[number].kill()
         self.gateways[number] = self._gateway(number)
         self.gateways[number].wait_ready(TIMEOUT)
@@ -265,7 +265,7 @@ class Deployment:
         )
 
     def is_settled(self, role: str) -> bool:
-        """Return whether one role has settled."""
+        """Return whether a role's partition assignment has settled."""
         shares = [node.partitions() for node in self.nodes if node.role == role]
         found = [(number, how) for share in shares for number, how in (share or {}).items()]
         return all(shares) and sorted(found) == [(n, "works") for n in range(self.cluster.partitions)]

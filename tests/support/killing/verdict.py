@@ -72,7 +72,7 @@ def _check_erased(facts: list[Fact], person: str) -> None:
 
 
 def _check_leavers(deployment: Deployment, people: list[str]) -> None:
-    """Check that the caught-up views contain nothing of the erased people."""
+    """Check that the views, once caught up, contain no data of the erased users."""
     for person in people:
         answer = httpx.get(f"{deployment.gateways[1].url}/memories?user={person}", timeout=_TIMEOUT, trust_env=False)
         assert not answer.raise_for_status().json()["items"], f"an erased person has returned: {answer.text[:300]}"

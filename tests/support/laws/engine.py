@@ -1,4 +1,4 @@
-"""Play stories, and collect their breaches. Nothing here knows a feature.
+"""Run stories and collect their violations. This module is independent of any feature.
 
 1. Stories with the same world events share a store, and wait for each other at each event. So one restore serves all.
 2. A prefix that several stories share is read and checked only once.

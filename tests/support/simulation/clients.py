@@ -88,7 +88,7 @@ class Clients:
     """Whether agents cite sources and reply after undos. It is off by default, to keep other tests' seeds stable."""
     may_edit: bool = True
     event_share: float = 0
-    """The share of `EVENT_KINDS` among the commands."""
+    """The fraction of commands that are drawn from `EVENT_KINDS`."""
     said: list[Said] = field(default_factory=list)
     ids: dict[str, list[tuple[str, str]]] = field(default_factory=lambda: defaultdict(list))
     spaces: dict[str, str] = field(default_factory=dict)
@@ -101,7 +101,7 @@ class Clients:
 
     def __post_init__(self):
         self.learners = learning.Learners(self.dice)
-        self.learning = self.dice.choice([0, 0.1, 0.7])  # the share of commands in this world
+        self.learning = self.dice.choice([0, 0.1, 0.7])  # the fraction of learning commands in this run
         self.opening += ["learning"] * int(10 * self.learning)
         self.talking = self.dice.choice([0, 0, 0.9]) if self.may_be_late else 0
 

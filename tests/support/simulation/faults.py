@@ -25,7 +25,7 @@ class History:
     decided: int = 0
 
     def decide(self, transaction: Transaction) -> None:
-        """Match outcomes to commands, one each and in order."""
+        """Match each outcome to its command, in order."""
         mine = [c for c in self.commands if self.decided <= c.offset < transaction.position.offset]
         named = [c for c in mine if c.headers.get("ce_id")]
         asked, answered = [c.headers["ce_id"] for c in named], [o.key for o in transaction.outcomes]

@@ -20,7 +20,7 @@ def get_id(subject):
 class Model:
     def __init__(self):
         self.owners = {}
-        """The owner of each memory and message that is not erased."""
+        """The owner of each unerased memory and message."""
         self.expired = set()
         self.undos = {}
         self.used_undos = set()

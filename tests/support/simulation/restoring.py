@@ -135,7 +135,7 @@ class RestoringWorld(World):
         return {note.user for note in await self.services.ports.people.holds.find()}
 
     async def open_backup(self, backup):
-        world = RestoringWorld(self.seed)  # the same seed gives the same rules and partitions
+        world = RestoringWorld(self.seed)  # the same seed produces the same rules and partitions
         world.memory_log._partitions[:], world.histories[:] = copy.deepcopy(backup)
         world.dice.seed(self.dice.random())
         world.now = self.now + self.dice.choice([DAY, -DAY])

@@ -44,7 +44,6 @@ async def lived(cluster: Cluster, folder: Path, *, owners: int) -> str:
 
 
 async def said(sequencers: Sequencers, command: Command) -> str:
-    """Decide a command, and return the id that it created."""
     outcome = await sequencers.tell(command)
     assert isinstance(outcome.result, Accepted)
     return outcome.result.facts[0].subject.rpartition("/")[2]

@@ -35,11 +35,9 @@ class Api:
             return Answer(error.code, json.loads(error.read()))
 
     def add(self, number: int) -> Answer:
-        """Add a memory of some length."""
         return self("POST", "/v1/memories", {**INVOKER, "content": f"memory {number} " + "of some length " * 150})
 
     def listed(self) -> list[int]:
-        """Return the numbers of all memories."""
         answer = self("GET", "/v1/memories?$top=1000")
         assert answer.status == 200, answer
         return [int(row["content"].split()[1]) for row in answer.body["value"]]

@@ -1,4 +1,4 @@
-"""Routers in the test's own event loop."""
+"""Run routers in the test's own event loop."""
 
 from contextlib import asynccontextmanager
 

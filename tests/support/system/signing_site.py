@@ -24,7 +24,7 @@ SIGNED = {"signed_tenants": "acme", "authorities": AUTHORITY.public, "authority_
 
 
 class SigningSite:
-    """One worker with every role and one gateway. The tenant acme must sign, and deletions have no grace period."""
+    """One worker with every role, and one gateway. Tenant `acme` must sign, and deletions have no grace period."""
 
     def __init__(self, kafka: Kafka, redis: RedisServer, folder: Path) -> None:
         deployment = Deployment(kafka, redis, folder, (), None, grace_days="0", **SIGNED)

@@ -14,7 +14,7 @@ _LONGEST_UNIT = 200
 
 
 class Run(NamedTuple):
-    """A `unit` that is repeated after a `head`."""
+    """A repetitive input: `head`, followed by repetitions of `unit`."""
 
     unit: str
     head: str = ""

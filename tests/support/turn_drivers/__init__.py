@@ -7,4 +7,4 @@ To add an entry point, write a subclass of `base.Driver` in a module of this pac
 MODULES = ("client", "openai_agents", "langchain", "google_adk", "hooks", "chat_route", "publishing")
 """The drivers, in the column order of the documentation's table."""
 VARIANTS = ("inbox_producer",)
-"""Alternative routes to a column's entry point, with the same limits."""
+"""Alternative drivers for an existing entry point, with the same limitations."""

@@ -1,7 +1,7 @@
 """The driver interface, and the scripted model that drivers call."""
 
 CALL = object()
-"""The reply that calls the tool `track`, which returns `RESULT`."""
+"""A scripted reply that calls the `track` tool, which returns `RESULT`."""
 RESULT = "Consignment ZX81 has left Bergen."
 
 

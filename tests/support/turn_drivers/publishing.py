@@ -78,7 +78,6 @@ class PublishingDriver(Driver):
         self.published += 1
 
     def _connect(self):
-        """Return the URL and the token for the reads."""
         url = self._stack.enter_context(serve_folder(self.folder.with_name("served")))
         self._http = self._stack.enter_context(httpx.Client(base_url=url, timeout=120, trust_env=False))
         return url, None

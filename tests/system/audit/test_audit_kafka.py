@@ -128,7 +128,7 @@ def permit_reading_facts_only(cluster: Cluster) -> None:
 
 
 async def witnessed(cluster: Cluster, topic: str) -> list[bytes]:
-    """Return the values in the only partition of a topic."""
+    """Return the values in a single-partition topic."""
     consumer = AIOKafkaConsumer(bootstrap_servers=cluster.servers, auto_offset_reset="earliest")
     await consumer.start()
     consumer.assign([where := TopicPartition(topic, 0)])

@@ -33,7 +33,6 @@ def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[SigningS
 
 
 def remembered(agent: Publisher) -> Outcome:
-    """Publish a memory, and return its outcome."""
     return agent.outcome(agent.add_memory(content="likes tea", **MEMORY), TIMEOUT)
 
 

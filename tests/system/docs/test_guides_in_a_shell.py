@@ -221,7 +221,7 @@ def test_environment_variables_configure_an_embeddings_endpoint():
 
 
 def test_documented_model_export_and_index_migration_work():
-    """The default model stands in for the multilingual one, which is a large download."""
+    """The default model replaces the multilingual one, which is a large download."""
     default = {MULTILINGUAL.repository: DEFAULT_MODEL}
     script = fill_in(find_block("guide/models.md", "MNEMOLOG_MODEL=sentence"), default)
     run_shell(script + find_block("guide/models.md", "--models"))

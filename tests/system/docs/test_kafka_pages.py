@@ -226,7 +226,7 @@ def test_examples_on_the_publishing_page_work(site, terminal):
 
 
 def publish_whole_turn(terminal):
-    """Publish from Python the turn that the KafkaJS example sends."""
+    """Publish the same turn as the KafkaJS example, but from Python."""
     call = {"id": "c1", "function": {"name": "track", "arguments": '{"order": 7}'}}
     messages = [
         {"role": "user", "content": "Where is my order?"},
@@ -253,7 +253,7 @@ def publish_from_other_clients(site, terminal):
         assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
 
         kafkajs = page.take("kafkajs", inbox)
-        if "TEST_KAFKAJS" in os.environ:  # a folder with `npm install kafkajs`
+        if "TEST_KAFKAJS" in os.environ:  # a folder in which `npm install kafkajs` was run
             command = ["node", "--input-type=module", "--eval", kafkajs.code]
             subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
             assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
@@ -458,7 +458,7 @@ def test_restore_does_not_bring_back_data_erased_after_the_backup(site, terminal
         assert "erased completely" in capsys.readouterr().err
         assert "Gil rows on Sundays." in terminal.type(f"{show} --user gil --tenant acme")
 
-        # Run the other remedies on a healthy log. system/kafka/test_lost_facts.py tries them on a damaged one.
+        # These remedies run on a healthy log here. system/kafka/test_lost_facts.py runs them on a damaged one.
         terminal.run(page.take("projections status"))
         terminal.run(Page("privacy/audit.md").take("config rules"))
         assert_audit_passed(terminal.run(page.take("audit verify")))

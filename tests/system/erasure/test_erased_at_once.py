@@ -20,7 +20,7 @@ pytestmark = pytest.mark.system
 MANY = 2_500
 SECRET = "takes insulin twice a day"
 ASKED = "does ann have diabetes"
-"""A query from before the erasure. Later searches are recorded again, so they must use different text."""
+"""A query sent before the erasure. Later searches are recorded too, so they must use different text."""
 ANN = {"agentID": "planner", "invokerID": "ann"}
 _AT_ONCE = 500
 

@@ -32,7 +32,6 @@ class Asked:
         self._port = int(self._process.wait_ready().url.rsplit(":", 1)[1])
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request that must succeed, and return the response body."""
         connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))

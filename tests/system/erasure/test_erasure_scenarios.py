@@ -52,7 +52,7 @@ def site(request, sites, tmp_path_factory):
 
 
 class Person:
-    """A person with every kind of data, all containing `secret`."""
+    """A user with every kind of data, all of which contains `secret`."""
 
     def __init__(self, site):
         self.site, self.name, self.secret = site, f"person{uuid.uuid4().hex[:10]}", f"secret{uuid.uuid4().hex[:10]}"
@@ -113,7 +113,7 @@ def test_guarantee_7_a_person_is_erased_and_a_retry_spares_newer_data(site, entr
 def test_guarantee_7_a_killed_erasure_resumes_and_spares_newer_data(site, entry):
     ann = Person(site)
     site.kill_trigger.touch()
-    # When a server owns the folder, it runs the command and is killed. The command then finishes the erasure itself.
+    # If a server owns the folder, it runs the command and is killed. The CLI then finishes the erasure itself.
     as_guest = entry == "cli" and type(site) is ServerSite
     assert (site.forget(entry, ann.name, "key") is not None) == as_guest
     assert not site.kill_trigger.exists()

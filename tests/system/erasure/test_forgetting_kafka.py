@@ -39,13 +39,11 @@ class Whole:
         self._client = httpx.Client(base_url=self.gateway.wait_ready(TIMEOUT).url, trust_env=False, timeout=30)
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request that must succeed, and return the response body."""
         answer = self._client.request(method, path, json=body)
         assert answer.status_code < 300, answer.text
         return answer.json() if answer.content else None
 
     def operate(self, *arguments: str) -> Any:
-        """Run `mnemolog …` and return the JSON it prints."""
         command = [sys.executable, "-m", "mnemolog.runtime.cli", *arguments, "--json"]
         done = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=True)
         return json.loads(done.stdout)

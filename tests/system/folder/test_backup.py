@@ -20,7 +20,6 @@ _OWNER = {"agentID": "a", "invokerID": "b"}
 
 
 def ask(port: int, method: str, path: str, body: Any = None) -> Any:
-    """Send a request that must succeed, and return the response body."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(method, path, None if body is None else json.dumps(body))

@@ -106,7 +106,6 @@ class Serving:
         self.start()
 
     def operate(self, *arguments: str) -> Any:
-        """Run an operator command on the folder."""
         return run_json(*arguments, "--data", str(self.data))
 
     def datarobot(self, tenant: str = "acme", user: str = "ann") -> Client:
@@ -475,7 +474,7 @@ def test_erased_data_stays_erased_after_a_kill(serving: Serving) -> None:
 
 
 def test_erasing_a_memory_too_large_for_one_command_resumes_after_a_kill(serving: Serving) -> None:
-    """The memory is hidden immediately and erased in ranges, so a kill only delays the remaining ranges."""
+    """The memory is hidden immediately and erased in chunks, so a kill only delays the remaining chunks."""
     keeper = serving.sap()
     identifier = keeper("POST", "/v1/memories", memory("giraffe 0")).body["id"]
 

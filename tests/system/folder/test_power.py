@@ -152,7 +152,7 @@ def copied(data: Path, copy: Path) -> None:
 def test_guarantee_9_power_loss_never_loses_flushed_data(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # The test itself checkpoints the log, so that it can interrupt a checkpoint.
+    # The test checkpoints the log manually, so that it can interrupt a checkpoint.
     monkeypatch.setattr(sqlite, "_CHECKPOINT_AT_PAGES", 0)
     with record_flushes(tmp_path) as flushes:
         asyncio.run(story(random.Random(seed), tmp_path / "data", tmp_path / "copy", flushes))

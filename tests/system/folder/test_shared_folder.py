@@ -39,7 +39,7 @@ async def app(scope, receive, send):
 
 
 def use_mcp(texts):
-    """Yield the acknowledged texts. Only a killed process may fail to answer."""
+    """Yield the acknowledged texts. A request may only go unanswered if its process was killed."""
     command = [*MNEMOLOG, "mcp", "--data", "memory", "--user", "ann"]
     hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
 

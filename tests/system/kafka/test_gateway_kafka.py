@@ -47,7 +47,6 @@ class Deployment:
     other: ServerProcess
 
     def operate(self, *arguments: str) -> Any:
-        """Run `mnemolog …` against the deployment and return the JSON it prints."""
         printed = io.StringIO()
         with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(printed):
             surround(patch, self.cluster, self.redis.url)
@@ -253,7 +252,6 @@ def test_reusing_a_key_concurrently_with_different_bodies_rejects_one_with_422(c
 
 
 def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: Deployment, tenant: str) -> None:
-    """Operator commands take the same path as all other commands."""
     made = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")
     assert made["id"] in {row["id"] for row in deployment.operate("tokens", "list")}
     headers = {"Authorization": f"Token {made['token']}"}

@@ -41,7 +41,7 @@ def heads(folder: Path) -> dict[str, dict[str, object]]:
 
 
 async def tell(cluster: Cluster, folder: Path, text: str) -> str:
-    """Add and decide one more memory, and return its id."""
+    """Add one more memory, and return its id."""
     folder.mkdir()  # noqa: ASYNC240 -- blocking is harmless in a test
     async with Sequencers(cluster, folder) as sequencers:
         outcome = await sequencers.tell(add_memory(text))

@@ -24,7 +24,7 @@ def describe_settings(cluster, topic, changes):
 
 
 async def delete_first_fact(cluster):
-    """Allow deletion, and delete as Kafka's retention would."""
+    """Enable deletion on the topic, and delete the first fact as Kafka's retention would."""
     topic = cluster.topic(FACTS)
     admin = cluster.admin()
     await admin.start()

@@ -27,7 +27,7 @@ _COPIES = {"offsets.topic.replication.factor": "3", "transaction.state.log.repli
 
 @pytest.fixture(scope="module")
 def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Return our topics on a single broker with the default replication settings."""
+    """Create the topics on a single broker with the default replication settings."""
     try:
         broker = Broker(tmp_path_factory.mktemp("alone"), settings=_COPIES)
         broker.start()

@@ -70,7 +70,7 @@ async def in_sync(cluster: Cluster) -> None:
 
 
 async def leader(cluster: Cluster, topic: str) -> int:
-    """Return the number of the broker that leads partition 0 of a topic."""
+    """Return the id of the broker that leads partition 0 of a topic."""
     (number,) = [
         one["leader"]
         for one in await described(cluster)
@@ -138,7 +138,7 @@ async def load(cluster: Cluster, running: Sequencers) -> AsyncIterator[Load]:
 async def test_guarantee_9_a_broker_that_dies_or_hangs_is_replaced_and_loses_nothing(
     three: tuple[Sequence[Broker], Cluster], tmp_path: Path
 ) -> None:
-    """The only bootstrap broker dies first.
+    """The only bootstrap broker is killed first.
 
     Then a leader hangs with its connections open, and clients must find the new leader well before their timeout. With
     two brokers down, nothing is acknowledged until one returns.

@@ -89,7 +89,7 @@ async def test_a_throttled_sequencer_retries_an_aborted_batch_with_fewer_command
 
 @story
 async def test_a_backlog_from_the_inbox_can_be_read_under_a_low_fetch_quota(kafka):
-    """A broker returns nothing if a batch exceeds ten seconds of the quota, so the router must write small batches."""
+    """The router must write small batches, because a broker returns nothing if one exceeds ten seconds of quota."""
     cluster = await asyncio.to_thread(kafka.topics, 1)
     async with connect(cluster, inbox=True) as publisher:
         for _ in range(130):

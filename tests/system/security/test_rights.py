@@ -53,7 +53,7 @@ TYPES = {
     "transactional id": ResourceType.TRANSACTIONAL_ID,
 }
 MEMORIES = 600
-"""More updates of one memory than can be erased in one step."""
+"""More updates to one memory than can be erased in a single step."""
 
 
 def rules(prefix: str) -> list[ACL]:

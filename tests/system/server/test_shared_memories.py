@@ -27,7 +27,7 @@ QUESTION = "Which agency books hotel rooms?"
 
 @pytest.fixture
 def start_server(tmp_path, monkeypatch):
-    """Return a function that starts a server. It uses a folder, unless the environment names Kafka."""
+    """Return a function that starts a server, on a folder unless the environment configures Kafka."""
     for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
         monkeypatch.delenv(name)
 
@@ -44,7 +44,7 @@ def start_server(tmp_path, monkeypatch):
 
 @pytest.fixture
 def workers(kafka, redis, start_server, monkeypatch):
-    """Run the workers of a deployment on Kafka, whose gateways `start_server` then starts."""
+    """Run the workers of a Kafka deployment. Its gateways are started by `start_server`."""
     cluster = kafka.topics(PARTITIONS)
     surround(monkeypatch, cluster, redis.url)
     with Workers(cluster, redis.url) as running:

@@ -74,7 +74,6 @@ class Deployment:
         return self.workers[-1]
 
     def operate(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run `mnemolog …` against the deployment."""
         with pytest.MonkeyPatch.context() as patch:
             surround(patch, self.cluster, self.redis.url, qdrant=self.qdrant.url)
             command = [sys.executable, "-m", "mnemolog.runtime.cli", *arguments]

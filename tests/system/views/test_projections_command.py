@@ -34,7 +34,6 @@ def run(*arguments: str) -> tuple[int, str]:
 
 
 def told(*arguments: str) -> Any:
-    """Return the JSON that a command prints on its standard output."""
     with contextlib.redirect_stdout(io.StringIO()) as printed:
         assert main([*arguments, "--json"]) == 0
     return json.loads(printed.getvalue())

@@ -52,7 +52,7 @@ async def project(projectors: Sequence[Projector]) -> None:
 
 
 async def move_in_steps(url: str, slot: int, size: int, *, last: str = "") -> AsyncIterator[None]:
-    """Move a slot's keys to another node, shuffled and with `last` at the end. Yield after each `size` of them."""
+    """Move a slot's keys to another node in random order, ending with `last`. Yield after every `size` keys."""
     async with Redis.from_url(url, decode_responses=True) as first:
         nodes = await first.execute_command("CLUSTER NODES")  # type: ignore[no-untyped-call]
     here, there = sorted(nodes, key=lambda one: not any(int(a) <= slot <= int(b) for a, b in nodes[one]["slots"]))[:2]
@@ -70,7 +70,7 @@ async def move_in_steps(url: str, slot: int, size: int, *, last: str = "") -> As
 
 
 async def move(url: str, slot: int) -> None:
-    """Move a slot without a pause."""
+    """Move a slot to another node in one go."""
     async for _ in move_in_steps(url, slot, 100):
         pass
 

@@ -63,7 +63,6 @@ def start_host(folder: Path, *services: str) -> subprocess.Popen[str]:
 
 
 def wait_until_working(process: subprocess.Popen[str]) -> None:
-    """Wait until a service has started."""
     assert process.stdout is not None
     assert process.stdout.readline() == "working\n"
 

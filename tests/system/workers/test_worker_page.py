@@ -30,7 +30,7 @@ def read_readiness(node: Node) -> int:
 def test_worker_health_reports_readiness_and_what_it_is_waiting_for(
     kafka: Kafka, redis: RedisServer, tmp_path: Path
 ) -> None:
-    """Without Redis, a projector stays live but is not ready. A second projector shares its partitions."""
+    """Without Redis, a projector is live but not ready. A second projector takes a share of its partitions."""
     deployment = Deployment(kafka, redis, tmp_path, ("projector",))
     node, spare = deployment.nodes
     node.start()
