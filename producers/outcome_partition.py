@@ -27,7 +27,7 @@ _MAX_RANGES = 100
 
 @dataclass(slots=True)
 class _Search:
-    """Where the search for a receipt started, and how long it has waited. Waiting moves the start backwards."""
+    """The search for a receipt's outcome. The longer it takes, the further back it looks, to allow for clock skew."""
 
     start: int
     waited_seconds: float = 0.0
@@ -35,7 +35,7 @@ class _Search:
 
 @dataclass(slots=True)
 class _Lookup:
-    """A cached lookup of the offset for `first_ms`. All records from there up to `last_ms` have been read."""
+    """A cached timestamp-to-offset lookup, which can be reused for timestamps from `first_ms` to `last_ms`."""
 
     offset: int
     first_ms: int
@@ -80,7 +80,8 @@ class OutcomePartition:
             del merged[1 if offsets.start in merged[0] else 0]  # keep the range that is being extended
         self._read = merged
 
-        # If everything since the last lookup has been read, it can be reused for commands sent up to `last_ms`.
+        # If no records were skipped since the last offset lookup, that lookup is also valid for commands sent up to
+        # `last_ms`.
         if self._lookup is not None and self._skip_read(self._lookup.offset) == offsets.stop:
             self._lookup.last_ms = max(self._lookup.last_ms, last_ms)
 

@@ -34,7 +34,7 @@ Renew = Callable[["KeyFile"], str]
 
 
 class KeyFile:
-    """The contents of a key file: a key with its grant."""
+    """A parsed key file, containing a signing key and its grant."""
 
     def __init__(self, document: object) -> None:
         """Parse `document`, the JSON of a key file. Raises Invalid with the reason."""
@@ -57,7 +57,7 @@ class KeyFile:
 
     @classmethod
     def read(cls, file: str | Path) -> KeyFile:
-        """Read a file. Raises Invalid."""
+        """Load a key file. Raises Invalid."""
         try:
             return cls(json_of(Path(file).read_bytes()))
         except (OSError, Malformed) as error:
@@ -69,9 +69,10 @@ class Signer:
     """Signs commands on behalf of a key's actor. Thread-safe."""
 
     def __init__(self, key: KeyFile, *, renew: Renew | None = None, clock: Callable[[], int] | None = None) -> None:
-        """Set up a signer. `renew` returns the next grant, by default from the file's server. `clock` is in µs.
+        """Create a signer. `clock` returns the time in µs.
 
-        Raises Invalid if the grant is invalid, or does not match the key, tenant and actor in the file.
+        `renew` fetches a new grant, and defaults to calling the server named in the key file. Raises Invalid if the
+        grant is invalid, or does not match the key, tenant and actor in the file.
         """
         self._file = key
         self._renew: Renew | None = renew or (renewed if key.url else None)

@@ -20,9 +20,9 @@ _PROBE_SECONDS = 2.0
 
 
 class CircuitBreaker:
-    """Fails calls to a server immediately after a timeout.
+    """After a server times out, fails further calls immediately.
 
-    Fast errors cost no time, so they do not open the breaker.
+    Other errors do not open the breaker, since they do not keep callers waiting.
     """
 
     def __init__(self, probe: Callable[[], Awaitable[object]], timeout: float) -> None:

@@ -39,8 +39,8 @@ async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd
     for row in undated.values():
         await consider(row)
 
-    # Then page backwards in time until no remaining row can qualify. Each page reads two extra rows, because the row at
-    # `after` is skipped and one more is needed to know when to stop.
+    # Page backwards in time until the result is complete. Fetch two extra rows: one for the cursor row, which is
+    # skipped, and one to tell when to stop.
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:
@@ -48,7 +48,8 @@ async def list_conversations(selection: FilteredRows, limit: int, after: PageEnd
                 return conversations[::-1][:limit]
             owner = row["agent"], row["invoker"]
             if time < hidden_until.get(owner, 0):
-                sources = [source for source in sources if source.owner != owner]  # all older ones are hidden, too
+                # Skip this owner, whose older conversations are being erased too.
+                sources = [source for source in sources if source.owner != owner]
             elif key not in undated:
                 await consider(row)
         place = page[-1][:2]
@@ -67,11 +68,11 @@ async def _find_hidden_until(selection: FilteredRows) -> dict[tuple[str, str], i
 
 async def count_erased_after(selection: FilteredRows, message: MessageRow, later: Sequence[MessageRow]) -> int:
     """Count the erased messages that followed `message`. `later` lists the following messages that still exist."""
-    # An erasure records the next message number. If there is a newer message, use its number instead.
+    # Find the conversation's next message number, as recorded by an erasure or implied by the newest message.
     undated = await merge_pages(selection.store, selection.sources, after=(UNDATED, ""))
     next_numbers = [int(row.get("next", 0)) for *_, row in undated if row["group"] == message["group"]]
     next_numbers += [row["number"] + 1 for row in (message, *later)]
-    # Messages are numbered consecutively, so each later number without a message was erased.
+    # Messages are numbered consecutively, so any gaps are erased messages.
     return max(next_numbers) - message["number"] - 1 - len(later)
 
 

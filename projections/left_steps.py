@@ -1,4 +1,4 @@
-"""Find tool-calling steps whose question was withdrawn. Their calls stay on record, but their text is ignored."""
+"""Find tool-calling replies to withdrawn questions. Their tool calls are kept, but their text is ignored."""
 
 from __future__ import annotations
 

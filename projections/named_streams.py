@@ -11,7 +11,7 @@ from mnemolog.projections.views import keys
 
 
 class NameLookup:
-    """Finds streams by their current name. This includes data being erased, because a replay lists it as erased."""
+    """Finds streams by their current name, including those being erased, which a replay must report as erased."""
 
     def __init__(self, store: Store, partitions: int) -> None:
         self._store = store

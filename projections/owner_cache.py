@@ -100,7 +100,7 @@ class OwnerCache(Generic[_T]):
             await asyncio.sleep(_CHECK_SECONDS)
             moved_partitions = await self._find_moved_partitions()
             for scope in list(self._entries):
-                await asyncio.sleep(0)  # Yield to searches: a file-based store never suspends.
+                await asyncio.sleep(0)  # Let searches run, since SQLite reads never yield to the event loop.
                 if entry := self._entries.get(scope):
                     await self._check(scope, entry, has_moved=entry.partition in moved_partitions)
 
@@ -133,7 +133,7 @@ class OwnerCache(Generic[_T]):
 
         if self._entries.get(scope) is not entry:
             return
-        if is_valid or not entry.idle:  # A concurrent search has refreshed the entry.
+        if is_valid or not entry.idle:  # Keep the entry if it is valid or a search has just refreshed it.
             entry.is_suspect |= not is_valid
             self._measure(entry)
         else:

@@ -8,7 +8,10 @@ from typing import Any
 from mnemolog.domain.chat.transcript import find_pending, get_pending_batch
 
 _FIRST_ROWS, _PAGE_ROWS = 2, 100
-"""The reply usually comes next, so the first page is small. The search ends one page after the batch's last message."""
+"""Page sizes for reading ahead. The first page is small, since the reply is usually the next message.
+
+The search stops one page after the last message in the batch.
+"""
 _Row = Mapping[str, Any]
 
 

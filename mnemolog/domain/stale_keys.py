@@ -47,7 +47,8 @@ def is_stale(reader: StateReader, context: DecisionContext, acceptance: Acceptan
     if command.SENDER != "agent" or _answers_stored_question(reader, context, acceptance, command):
         return False
 
-    # Each part of the command produced one fact, and these facts come first. A deletion has no parts.
+    # Check only the first facts, which correspond to the command's parts. Deletions have no parts, so they are never
+    # stale.
     return not all(
         _is_stored(reader, context, command, fact, acceptance.ordinal)
         for fact in acceptance.facts[: len(command.parts)]
@@ -70,7 +71,7 @@ def _answers_stored_question(
 def _is_stored(reader: StateReader, context: DecisionContext, command: Command, fact: Answered, ordinal: int) -> bool:
     """Return whether the data that a fact wrote is still readable. `ordinal` identifies the fact's acceptance."""
     state = reader.stream(fact.stream)
-    if state is None or not fact.of:  # `of` is 0 once the fact is erased.
+    if state is None or not fact.of:  # Erasing a fact sets its `of` field to 0.
         return False
 
     match state.body:
@@ -100,7 +101,7 @@ def _has_space(reader: StateReader, context: DecisionContext, space: str) -> boo
 
 
 def _is_unchanged(reader: StateReader, fact: Answered) -> bool:
-    """Return whether a fact still applies. Creating a space or session always does, but a change must be the latest."""
+    """Return whether a fact is still in effect: it either created the space or session, or is the latest change."""
     if fact.version == 0:
         return True
     if fact.subject != own_id(fact.stream):

@@ -20,17 +20,14 @@ Item = TypeVar("Item")
 BATCH_TEXTS = 16
 """The per-core batch size for short texts. Larger batches are no cheaper per text."""
 TURN_TOKENS = 2_048
-"""The maximum tokens per batch, which takes a fraction of a second."""
+"""The maximum tokens per batch, chosen so that a batch runs in under a second."""
 _MOST_PADDING_TOKENS = 24
 LONGEST_WINDOW = 1_024
 """The maximum window in tokens. Attention needs quadratic memory: about 200 MiB at this size, and 13 GiB at 8,192."""
 
 
 class FairLock:
-    """A fair lock: a waiting thread gets it next, even if the holder tries to reacquire it at once.
-
-    The longest waiter holds the gate, so the previous holder has to queue behind that thread.
-    """
+    """A fair lock, which a thread cannot release and immediately reacquire while another thread is waiting."""
 
     def __init__(self) -> None:
         self._gate = threading.Lock()

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
-"""Try the pinned commit first. Some company mirrors only serve the main branch."""
+"""The revisions to try, in order. "main" is a fallback for mirrors that do not serve the pinned commit."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
 _RETRY_DELAYS_SECONDS = (2, 5)
@@ -78,7 +78,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
         reasons = []
         for revision in model.revisions:
             try:
-                if force:  # If the hub is unreachable, the client would silently return its cached files.
+                if force:  # Check that the hub is reachable, or the client would silently reuse its cache.
                     model_info(model.repository, revision=revision, timeout=_TIMEOUT_SECONDS)
                 _download_snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no common base class
@@ -100,7 +100,7 @@ def _download_snapshot(model: BuiltinModel, revision: str, **options: Any) -> Pa
     from huggingface_hub.utils.tqdm import disable_progress_bars
 
     for name in ("httpx", "httpx2"):
-        logging.getLogger(name).setLevel(logging.WARNING)  # It would otherwise log every request.
+        logging.getLogger(name).setLevel(logging.WARNING)  # Don't log every HTTP request.
     if not sys.stderr.isatty():
         disable_progress_bars()
     return Path(snapshot_download(model.repository, revision=revision, allow_patterns=_FILES, **options))

@@ -59,7 +59,7 @@ def _load_folder(model: str, folder: Path, precision: str) -> OnnxEmbedder:
     if find_builtin(model) is None:
         return OnnxEmbedder(folder)
     if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists() and not (folder / GRAPH).is_symlink():
-        # This is optional. The folder may be read-only, and any damage is reported on loading.
+        # Ignore errors, since the token graph is optional and the folder may be read-only. Loading reports any damage.
         with suppress(Exception):
             minilm.write_token_graph(folder)
     return load_builtin(folder, _locate_lock(folder), precision)
@@ -126,7 +126,7 @@ def _write_draft(model: str, draft: Path) -> None:
     else:
         torch_export.write(model, draft)
     try:
-        OnnxEmbedder(draft)  # Close it again, because Windows cannot rename open files.
+        OnnxEmbedder(draft)  # Verify the model without keeping it open, because Windows cannot rename open files.
     except UnusableModelError as error:
         raise UnexportableError(str(error).replace(str(draft), "the draft")) from error
 

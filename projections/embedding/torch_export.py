@@ -132,7 +132,7 @@ def _list_input_names(torch_model: Any) -> list[str]:
 
 def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dynamo: bool) -> None:
     """Write a graph to `file` that maps token ids to normalised vectors, for any batch size and text length."""
-    torch = import_module("torch")  # This hides the optional package from the type checker.
+    torch = import_module("torch")  # Import dynamically to hide torch from the type checker.
 
     class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # mypy does not see torch
         def __init__(self) -> None:
@@ -163,7 +163,8 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
         torch.onnx.export(
             ExportedModel().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **options, **shape_options
         )
-    if not dynamo:  # separate weights are memory-mapped, which saves 80 MiB for the default model
+    # Store the weights separately so they can be memory-mapped, which saves 80 MiB for the default model.
+    if not dynamo:
         onnx = import_module("onnx")
         onnx.save_model(
             onnx.load(str(file)), str(file), save_as_external_data=True, location=f"{GRAPH}.data", size_threshold=1024
@@ -171,7 +172,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
 
 
 def samples(window: int) -> list[str]:
-    """Return varied texts up to several windows long."""
+    """Generate varied test texts, some longer than the model's window."""
     generator = np.random.default_rng(0)
     words = [
         "the",

@@ -104,7 +104,6 @@ class SentenceTransformerEmbedder:
         self._turns = FairLock()
 
     def _read_commit(self) -> str:
-        """Return the hub commit that was loaded."""
         config = getattr(self._model[0], "config", None)
         return str(getattr(config, "_commit_hash", None) or "main")
 
@@ -213,7 +212,6 @@ class HashingEmbedder:
 
 
 def _extract_features(text: str) -> Iterator[str]:
-    """Yield the words of a text and their trigrams, including word boundary markers."""
     for word in re.findall(r"\w+", text.lower()):
         marked = f"<{word}>"
         yield marked

@@ -88,7 +88,7 @@ class _Matrix:
         self._table = table
         self._block_store = BlockStore(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
-        """The table positions of each span whose vector block has not been loaded or written yet."""
+        """Maps each range of messages that has no cached vector block yet to its table positions."""
         self._looked_up = 0
         """All messages before this position have been looked up at least once."""
         self._codes = np.zeros((0, 0), np.int8)
@@ -119,7 +119,7 @@ class _Matrix:
         unembedded = np.flatnonzero(~table.embedded)[::-1]
         for start in range(0, len(unembedded), _PAGE_MESSAGES):
             places = unembedded[start : start + _PAGE_MESSAGES].tolist()
-            # Messages are embedded newest first, so older ones do not need to be checked again.
+            # Stop at the first already-checked page with no vectors, since messages are embedded newest first.
             if not await self._read_vectors(places) and self._looked_up and places[-1] <= self._looked_up:
                 break
         self._looked_up = len(table)
@@ -136,11 +136,12 @@ class _Matrix:
         step = max(_SCANNED_NUMBERS // vectors.shape[-1], 1)
         for start in range(0, row_count, step):
             rows = slice(start, min(start + step, row_count))
-            # A matrix product would use all CPU cores.
+            # Avoid matrix multiplication, which would use all CPU cores.
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), vectors)
         cosines[:, :row_count] *= self._scales[:row_count]
 
-        # The first row is for the weighted vector and the last for the plain one. They may be the same row.
+        # Return the scores for the weighted and plain query vectors, which are the same row if there is only one
+        # vector.
         return Cosines(cosines[0], cosines[-1])
 
     async def project(self, places: Places, directions: NDArray[np.float32]) -> NDArray[np.float32]:
@@ -150,7 +151,8 @@ class _Matrix:
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
         products = np.empty((len(directions), len(places)), np.float32)
-        step = max(_SCANNED_NUMBERS // directions.shape[1], 1)  # Products this small use only one core.
+        # Keep each multiplication small enough to run on one core.
+        step = max(_SCANNED_NUMBERS // directions.shape[1], 1)
         for start in range(0, len(places), step):
             page = slice(start, start + step)
             products[:, page] = directions @ self._codes.take(places[page], axis=0).astype(np.float32).T
@@ -158,7 +160,8 @@ class _Matrix:
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
         stored = await self._vectors.read(self._partition, _TOKENS, self._make_keys(places))
-        if stored and all(tokens is None for tokens in stored):  # Rebuilding the views has removed the attachments.
+        # The vectors were lost in a rebuild of the views, so mark them all as missing.
+        if stored and all(tokens is None for tokens in stored):
             self._table.embedded[:] = False
         return {place: tokens for place, tokens in zip(places, stored, strict=True) if tokens is not None}
 

@@ -26,7 +26,7 @@ _MOST_NEAREST_MESSAGES = 2_048
 _BEST_BY_WORDS = 96
 _NEWEST_MESSAGES = 16
 _WITH_NEIGHBOURS = 24
-"""Neighbours are included for this many of the top messages in each ranking."""
+"""The number of top messages in each ranking whose neighbours also become candidates."""
 _SAMPLE_MESSAGES = 64
 _MOST_NAMED_MESSAGES = 5_000
 """The maximum number of ids sent to the index when searching a conversation or a period. The newest are used."""
@@ -44,7 +44,7 @@ class IndexedVectors:
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
         """Return the subset of `identifiers` whose messages have vectors."""
-        del partition, tenant  # An id is unique in a deployment.
+        del partition, tenant  # Not needed, since ids are globally unique.
         return set(await self._index.find_stored(identifiers))
 
     async def add(self, partition: int, points: Sequence[Point]) -> None:
@@ -75,7 +75,7 @@ class _Points:
         return bool(self._table.embedded.any())
 
     async def find_embedded(self) -> None:
-        """Mark the messages that have vectors, newest first. Stop once the total count determines the rest."""
+        """Mark the messages that have vectors, newest first, stopping early if a count settles the rest."""
         embedded = self._table.embedded
         unmarked = np.flatnonzero(~embedded)[::-1]
         page_size = _FIRST_PAGE_MESSAGES
@@ -86,8 +86,7 @@ class _Points:
             if not len(unmarked):
                 return
 
-            # Count the points that are not flagged yet. If there are none, or enough for all remaining messages, we can
-            # stop.
+            # Compare counts to stop early if either all or none of the remaining messages have vectors.
             unexplained = await self._index.count_messages(self._scope) - np.count_nonzero(embedded)
             if unexplained >= len(unmarked):
                 embedded[unmarked] = True
@@ -113,13 +112,13 @@ class _Points:
         answers = await asyncio.gather(
             *(self._index.compare_messages(self._scope, vector, len(ids), ids) for vector in vectors)
         )
-        # The first row is for the weighted vector and the last for the plain one. They may be the same row.
+        # Row 0 holds the scores for the weighted query vector, and the last row those for the plain vector.
         cosines = np.full((len(vectors), len(table)), np.nan)
         for row, answer in zip(cosines, answers, strict=True):
             row[self._find_places(answer)] = list(answer.values())
 
         compared = ~np.isnan(cosines).any(axis=0)
-        if not compared[places].all():  # The index has lost vectors, so reset the flags.
+        if not compared[places].all():  # Some vectors are missing from the index, so reset the `embedded` flags.
             table.embedded[:] = compared
 
         sample = sample[compared[sample]]
@@ -146,7 +145,7 @@ class _Points:
 
     async def find_best(self, places: Places, directions: NDArray[np.float32], count: int) -> Places:
         async def find(direction: Sequence[float]) -> Places:
-            top = 3 * count  # The index cannot filter by speaker.
+            top = 3 * count  # Fetch extra results, because the index cannot filter by speaker.
             while True:
                 answer = await self._index.compare_messages(self._scope, direction, top)
                 best = np.array(self._find_places(answer), np.intp)
@@ -167,7 +166,7 @@ class _Points:
         by_words = select_top(np.where(query.wanted & (query.words > 0), query.words, -np.inf), _BEST_BY_WORDS)
         newest = select_top(np.where(query.wanted & ~table.by_assistant, table.time, -np.inf), _NEWEST_MESSAGES)
         rankings = [nearest, by_words, newest]
-        # A global search could miss a small selection entirely, so search within the selection too.
+        # If the filter is narrow, also search within it, since the overall top results could miss it entirely.
         parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
         rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
 

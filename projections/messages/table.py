@@ -65,7 +65,7 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
     speeches = [speech for _, speech in spoken]
     texts = [label_text(row, speech) for row, speech in spoken]
 
-    # The order of the fields is part of a stored block's bytes.
+    # Don't reorder these fields, since that would change the stored block format.
     groups: dict[str, int] = {}
     names: dict[str, int] = {}
     columns = {
@@ -143,10 +143,7 @@ class MessageTable:
         self._metadata = Metadata([])
         self._omitted_keys: set[str] = set()
         self.text_number = np.zeros(0, np.int64)
-        """The position of the speaker's first copy of this text, ignoring case and spacing.
-
-        Later copies are repeats.
-        """
+        """The position of the first message with the same speaker and text, ignoring case and spacing."""
         self.neighbours: Places = np.zeros((4, 0), np.intp)
         """Each message's previous, second previous, next and second next message, as positions or NONE."""
         self._last_number: dict[str, int] = {}
@@ -154,7 +151,7 @@ class MessageTable:
         self._append_columns(blocks)
 
     def __len__(self) -> int:
-        """Return the number of messages. A snapshot shares the growing list of ids, but has its own columns."""
+        """Return the number of messages. This uses a column's length, because snapshots share the list of ids."""
         return len(self.time)
 
     @property
@@ -197,15 +194,15 @@ class MessageTable:
         self._link_neighbours(start)
 
     def sort_by_chat(self, places: Places) -> Places:
-        """Sort positions by conversation. Each question is followed by its answer, and then by its steps."""
+        """Sort positions by conversation and turn. Within a turn, tool-calling steps come after the final answer."""
         # Build a single integer that sorts like the tuple (conversation, turn, is_step).
         keys = (self.conversation[places] * len(self) + self.turn[places]) * 2 + self.is_step[places]
         return places[np.argsort(keys, kind="stable")]
 
     def _link_neighbours(self, start: int) -> None:
-        """Update the neighbours in conversations with new messages.
+        """Recompute the neighbours in each conversation that has new messages.
 
-        A regenerated answer is inserted between older ones.
+        Appending is not enough, because a regenerated answer can fall between older messages.
         """
         neighbours = np.full((len(self.neighbours), len(self)), NONE, np.intp)
         neighbours[:, :start] = self.neighbours
@@ -232,7 +229,8 @@ class MessageTable:
         """Return a mask of the messages that are in scope for a question."""
         selected = ~self.find_recent(question)
         if (turn := self.find_open_turn(question)) != NONE:
-            # Messages added elsewhere during a turn must not change the context between its steps.
+            # Exclude messages added to other conversations since this turn began, so the context stays stable during
+            # the turn.
             selected[turn:] &= (self.time[turn:] < self.time[turn]) | (
                 self.conversation[turn:] == self.conversation[turn]
             )
@@ -262,7 +260,8 @@ class MessageTable:
 
 def select_top(scores: Scores, count: int) -> Places:
     """Return the positions of the highest finite scores, best first. Ties favour the newer message."""
-    places = np.flatnonzero(np.isfinite(scores))[::-1]  # Many equal infinities would make the partition slow.
+    # Drop infinite scores, since many equal values slow down `np.partition`.
+    places = np.flatnonzero(np.isfinite(scores))[::-1]
     if count < len(places):
         finite = scores[places]
         places = places[finite >= np.partition(finite, -count)[-count]]

@@ -23,9 +23,8 @@ def pack_tokens(tokens: Tokens | None) -> bytes:
     for position, (token, word) in enumerate(zip(tokens.ids, tokens.words, strict=True)):
         if token not in first_positions and not is_stop_word(word):
             first_positions[token] = position
-    positions = [
-        first_positions[token] for token in sorted(first_positions)[-_MOST_TOKENS:]
-    ]  # vocabularies list common tokens first
+    # Keep the highest token ids, since vocabularies list common tokens first.
+    positions = [first_positions[token] for token in sorted(first_positions)[-_MOST_TOKENS:]]
     return np.packbits(tokens.vectors[positions] > 0, axis=1).tobytes()
 
 
@@ -45,5 +44,6 @@ def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[
 
         counts = np.array([len(text) // width for text in texts])
         highest = np.maximum.reduceat(sums, (np.cumsum(counts) - counts)[counts > 0])
-        best[counts > 0] = (2 * highest - query.sum(axis=1)) / np.sqrt(dimension)  # bits of 0 and 1 stand for -1 and 1
+        # Correct for storing the signs -1 and 1 as the bits 0 and 1.
+        best[counts > 0] = (2 * highest - query.sum(axis=1)) / np.sqrt(dimension)
     return best

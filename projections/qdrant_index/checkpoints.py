@@ -128,7 +128,7 @@ class Checkpoints:
             return
 
         seen = self._seen[partition]
-        # Never move forwards, because the failed write may itself have moved the checkpoint back.
+        # Use the lower offset, since the failed write may have been a rewind that must not be undone.
         earlier = {
             identifier: min(copy, seen.get(identifier, _BEGINNING), key=lambda checkpoint: checkpoint.offset)
             for identifier, copy in attempted.items()
@@ -147,7 +147,8 @@ class Checkpoints:
             points_by_offset[old.get(identifier, _BEGINNING).offset].append(point)
 
         writes = []
-        for offset, points in reversed(points_by_offset.items()):  # The first copy has the count, so write it last.
+        # Write the first copy last, because it stores the number of copies.
+        for offset, points in reversed(points_by_offset.items()):
             unmoved = models.Filter(must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=offset))])
             mode = models.UpdateMode.UPDATE_ONLY if offset else models.UpdateMode.UPSERT
             writes.append(models.PointsList(points=points, update_filter=unmoved, update_mode=mode))

@@ -68,7 +68,7 @@ class Collection:
 
 def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: Any) -> AsyncQdrantClient:
     """Return a client with a timeout of `seconds`. Nothing is sent yet. `options` are passed to httpx."""
-    # This is only a default, and a port in the URL overrides it.
+    # The default port, used if the URL does not specify one.
     port = 443 if url.lower().startswith("https://") else 6333
     # The client's own version check prints from a thread; `ensure` checks the version instead.
     options["check_compatibility"] = False
@@ -148,10 +148,10 @@ async def upsert(client: AsyncQdrantClient, collection: Collection, writes: Sequ
 
 
 def _is_full(error: UnexpectedResponse) -> bool:
-    """Return whether a write was rejected for lack of room.
+    """Return whether a write was rejected for lack of space.
 
-    Strict mode answers 400, and a node over its quota 507. A full disk gives a 500, and so does a quota if another node
-    has forwarded the write: "Failed to apply update with Medium ordering via leader peer 7: Insufficient storage: …".
+    Qdrant returns 400 in strict mode and 507 for an exceeded quota. A full disk, or a quota error forwarded by another
+    node, returns 500 and is recognised by its message.
     """
     if error.status_code in {HTTPStatus.BAD_REQUEST, HTTPStatus.INSUFFICIENT_STORAGE}:
         return True
@@ -171,7 +171,7 @@ async def explain_single_copy(client: AsyncQdrantClient, collection: Collection)
         with translate_errors():
             nodes = len(getattr(await client.cluster_status(), "peers", ()))
             copies = (await client.get_collection(collection.name)).config.params.replication_factor or 1
-    except (Unavailable, NotImplementedError):  # The client's local mode has no cluster.
+    except (Unavailable, NotImplementedError):  # The client's local mode does not implement the cluster API.
         return ""
 
     if nodes <= 1 or copies > 1:
@@ -212,7 +212,8 @@ async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
             if description.name.startswith(f"{app}-"):
                 metadata = (await client.get_collection(description.name)).config.metadata or {}
                 collection = Collection(app, str(metadata.get("model")), int(metadata.get("dimension", 0)))
-                if collection.name == description.name:  # skip deployments whose names share our prefix
+                # Skip other deployments whose names start with the same prefix.
+                if collection.name == description.name:
                     own_collections.append(collection)
     return own_collections
 

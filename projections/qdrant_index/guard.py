@@ -30,7 +30,7 @@ class QdrantGuard:
                 async with asyncio.timeout(seconds_left):
                     return await call_next(request)
             except TimeoutError:
-                # Only open the breaker if the request had a fair share of the timeout.
+                # Don't open the breaker if earlier requests had already used half of the timeout.
                 if seconds_left > self.seconds / 2:
                     self._breaker.open(_NO_ANSWER)
                 raise Unavailable(_NO_ANSWER) from None

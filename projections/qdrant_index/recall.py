@@ -47,7 +47,7 @@ async def measure_recalls(
 
             stored = [np.asarray(record.vector, dtype=np.float32) for record in records]
             near = generator.sample(stored, min(samples, len(stored)))
-            # Cosine similarity ignores length, so the sum is as good as the mean.
+            # Cosine similarity ignores length, so there is no need to divide the sum.
             between = [first + second for first, second in zip(near, reversed(near), strict=True)]
             near_recall = await _measure_recall(client, collection, scope_filter, near)
             between_recall = await _measure_recall(client, collection, scope_filter, between)

@@ -21,7 +21,7 @@ _MASK = (1 << 64) - 1
 def locate_shard(identifier: uuid.UUID, shards: int) -> int:
     """Return a point's shard number, given the collection's shard count."""
     ring = _make_ring(shards)
-    # The point belongs to the first place at or after its hash. Past the last place, the ring wraps around.
+    # Find the first ring position at or after the point's hash, wrapping around at the end.
     place = bisect_left(ring, (_siphash(_UUID_PREFIX + identifier.bytes), 0))
     return ring[place % len(ring)][1]
 

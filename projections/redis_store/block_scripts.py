@@ -27,10 +27,10 @@ local function list_blocks(key)
   return blocks
 end
 """
-"""An index's blocks are stored in a hash. Each field name consists of the first score, last score, row count and name.
+"""A Lua function that lists an index's blocks from their hash.
 
-The name ends with the block format, except in format 1. So releases that share the views read only their own blocks,
-while an erasure by any release deletes the blocks of all.
+Each field name holds the first score, last score, row count and block name. Except in format 1, the block name ends
+with the format, so each release reads only its own blocks. An erasure deletes the blocks of every format.
 """
 
 DROP_BLOCKS = Script(f"""{LIST_BLOCKS}
@@ -77,11 +77,10 @@ local function update_queue(queue, name, index, blocks)
   end
 end
 """
-"""Rows with the highest score cannot be in a new block yet, because further rows may get that score.
+"""Lua functions that queue an index once enough of its rows are not in a block.
 
-The last member of a set is read with `REV`, because Kvrocks reaches rank -1 by walking through all members.
-
-`loose` counts the rows that are in no block. A member of an index begins with its score, in eight big-endian bytes.
+Rows with the highest score are not counted, because more rows may get that score. A member starts with its score, in
+eight big-endian bytes. The last member is read with `REV`, because Kvrocks finds rank -1 by scanning.
 """
 
 UPDATE_QUEUE = Script(f"""{QUEUE}

@@ -42,8 +42,8 @@ _STALLED = (
     " revocations wait behind it. Enlarge the store (Redis' maxmemory, or Kvrocks' disk); nothing is lost"
 )
 _STALL_FLAG_SECONDS = 30
-"""A stalled projector renews the flag on every attempt, so the flag only expires once that projector is gone."""
-# When out of memory, Redis only lets a script write after it has deleted something.
+"""The TTL of the flag that reports a stalled projector. The projector renews it on every retry."""
+# The script starts with DEL, because Redis otherwise rejects its writes when out of memory.
 _MARK_STALL = Script("redis.call('DEL', KEYS[1]); return redis.call('SET', KEYS[1], '1', 'EX', ARGV[1])")
 
 
@@ -123,7 +123,8 @@ class StoreCapacity:
 
     async def mark_stall(self) -> None:
         """Tell all gateways and routers that the store has refused a projector's batch."""
-        with suppress(Unavailable):  # If the disk has no space even for the flag, it is already reported as full.
+        # If this write fails because the disk is full, the usage check reports that anyway.
+        with suppress(Unavailable):
             await self._wire.run(_MARK_STALL, [self._stall_key], _STALL_FLAG_SECONDS)
 
     async def clear_stall(self) -> None:
@@ -157,7 +158,7 @@ class StoreCapacity:
 
     async def _read_usage(self) -> Usage | None:
         if self._has_warned or time.monotonic() >= self._discover_at:
-            for key in self._keys:  # The redirects reveal the cluster's nodes.
+            for key in self._keys:  # Touch each key to discover the cluster's nodes from the redirects.
                 await self._wire.ask(("EXISTS", key))
             self._discover_at = time.monotonic() + _DISCOVERY_SECONDS
 
@@ -189,16 +190,16 @@ def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
 
 
 def parse_disk_usage(info: Mapping[str, str]) -> Usage:
-    """Return Kvrocks' data size and its limit, which is 0 if unknown. The limit leaves room for a compaction.
+    """Return Kvrocks' data size and its limit, which is 0 if unknown.
 
-    Other programs' files only lower the limit.
+    The limit excludes the space used by other programs and the space needed for a compaction.
     """
-    # Compaction also writes the memtables to disk.
+    # Include the memtables, since a compaction flushes them to disk.
     used = int(info.get("used_db_size", 0)) + int(info.get("cur_mem_tables", 0))
     capacity = int(info.get("disk_capacity", 0))
     free = capacity - int(info.get("used_disk_size", 0))
 
     usable = used + free
     if info.get("is_compacting") == "yes":
-        usable += used  # The running compaction may be using up to this much extra space.
+        usable += used  # Add back the temporary space that the running compaction may be using.
     return Usage("disk", used, min(usable, capacity) // 2)

@@ -35,7 +35,7 @@ class RedisDump:
             stored = parse_checkpoint(text)
             if not isinstance(stored, str):
                 return None if stored == DISCARDED else stored
-            # A string means that the partition has moved to that version.
+            # The partition has moved, and `stored` is the name of its new version.
             self._versions.follow(partition, stored)
         return None
 
@@ -80,7 +80,7 @@ class RedisDump:
 
         for (name, offsets), first_page in zip(expected, first_pages, strict=True):
             if missing := set(offsets).difference(map(int, first_page)):
-                # The list may be longer than its first page. The script's reply begins with the checkpoint.
+                # Read the full range, in case the offsets are beyond the first page. Skip the checkpoint in the reply.
                 keys = [layout.checkpoint, layout.offsets(name)]
                 _, *pages = await self._redis.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
                 if missing.difference(int(offset) for page in pages for offset in page):
@@ -117,7 +117,7 @@ class RedisDump:
     async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
         """Return a set's next members and their scores. Paging by rank would make Kvrocks scan all earlier members."""
         (page,) = await self._redis.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
-        # Members with a wrong score can arrive out of order.
+        # Sort the members, since a corrupted score can put them out of order.
         members = sorted(member for member in page if member > last)
         return members, (await self._redis.ask(("ZMSCORE", key, *members)))[0] if members else []
 
@@ -148,4 +148,4 @@ def _parse_row(key: str, row: bytes) -> StoredRow:
     try:
         return StoredRow(key, unpack_fields(row, key), unpack_places(row))
     except Corrupt:
-        return StoredRow(key, {}, {})  # the audit's comparison reports the row
+        return StoredRow(key, {}, {})  # Return an empty row, which the audit reports as a mismatch.

@@ -39,7 +39,7 @@ class FitnessCheck:
 
     async def check(self, key: str) -> None:
         """Raise Unavailable, with advice, if the node that owns this key could lose data."""
-        # Without INFO, every connection seems to lead to a new server.
+        # If INFO is denied, assume the server is unchanged, or every new connection would trigger a check.
         is_same_server = self._has_warned or self._servers_met == self._wire.servers_met
         if is_same_server and time.monotonic() < self._valid_until:
             return

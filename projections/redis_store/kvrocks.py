@@ -74,8 +74,8 @@ async def compact(link: Link, app: str, since: int, on_progress: Callable[[], Aw
     """
     await require_safe_settings(link)
     before = await _wait_until_idle(link, on_progress)
-    # To keep names out of the manifest, the files that are written now begin and end with these two keys, whether they
-    # are sorted by bytes or by length.
+    # Write two sentinel keys that sort first and last, by bytes or by length. The manifest records each new file's
+    # first and last key, which would otherwise contain user names.
     await link.ask(*(("ZINCRBY", key, 1, "bound") for key in (f"{app}:", f"{app}:".ljust(_LONGEST_KEY, "~"))))
     await link.ask(("COMPACT",))
     after = await _wait_until_idle(link, on_progress)
@@ -98,18 +98,15 @@ async def _explain_failure(link: Link) -> str:
 
 
 async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
-    """Return how long deleted keys may have been in the manifest, as a timestamp (µs).
-
-    A restart resets this to None.
-    """
+    """Return the time (µs) of the oldest deletion that may remain in the manifest, or None after a restart."""
     (timestamps,) = await link.ask(("HMGET", f"{app}:manifest", *await _read_run_names(link)))
     return min((int(timestamp) for timestamp in timestamps if timestamp is not None), default=None)
 
 
 async def _read_run_names(link: Link) -> list[str]:
-    """Return identifiers for the server process, built from its pid and start time because Kvrocks has no run id.
+    """Return possible ids for the server process, built from its pid and start time because Kvrocks has no run id.
 
-    The start is computed from two clocks in whole seconds, so another reading may be off by one.
+    The start time can be off by a second, so the adjacent values are included.
     """
     info = await link.read_info("server")
     start = int(info["server_time_usec"]) // 1_000_000 - int(info["uptime_in_seconds"])

@@ -10,7 +10,7 @@ _ABSENT = frozenset({"fail", "handshake", "noaddr"})
 async def list_masters(link: Link) -> list[tuple[str, int]]:
     """Return each master's host and port, or [] for a standalone Redis. An empty host means the configured host.
 
-    Masters without slots are included, unless they are down: their files may have the rows of slots that have moved.
+    Live masters without slots are included, because their files may still contain migrated rows.
     """
     if (await link.read_info("cluster")).get("cluster_enabled") != "1":
         return []

@@ -66,7 +66,7 @@ class ReadPipeline:
         return batch.replies[0]
 
     async def _collect_calls(self, key: str | bytes, batch: _Batch) -> None:
-        """Keep a batch open for one pass of the event loop."""
+        """Wait one event loop iteration, so that other reads can join the batch."""
         self._open_batches[key] = batch
         try:
             await asyncio.sleep(0)

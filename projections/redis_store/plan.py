@@ -34,9 +34,9 @@ from mnemolog.projections.views import VERSION
 from mnemolog.projections.views.keys import find_searched_kind
 
 _MAX_COMMAND_ARGUMENTS = 1000
-"""This must be even, or `_split` would separate the pairs of MSET and ZADD."""
+"""The argument limit for one command. It must be even, since MSET and ZADD take pairs."""
 LAST_UNMARKED_RELEASE = 8
-"""Up to this `views.VERSION`, all releases used the same keys."""
+"""The last `views.VERSION` whose Redis keys had no version prefix."""
 
 
 def name_release(app: str, release: int = VERSION) -> str:
@@ -161,7 +161,7 @@ class Plan:
         yield from _split(("UNLINK",), dropped_keys)
         yield from _split(("MSET",), keys_and_values)
 
-        if self._vacated:  # Use a script, because blocks may be added before the transaction runs.
+        if self._vacated:  # Find stale blocks in a script, since new ones may be added before the transaction runs.
             scores = map(" ".join, self._vacated.values())
             yield ("EVAL", DROP_BLOCKS.text, len(self._vacated), *map(names.blocks, self._vacated), *scores)
 

@@ -16,7 +16,7 @@ from mnemolog.projections.redis_store.versions import CURRENT
 _PRELUDE = f"""
 if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 {LUA}"""
-"""Another release's views may use other types for the same keys, so only their checkpoint is read."""
+"""A script prefix that returns early if the views belong to another release, whose keys may have other types."""
 
 
 def _make_script(body: str) -> Script:

@@ -92,7 +92,7 @@ async def hold_lease(
         message = f"{activity} was stopped because it lost its lease in Redis; start it again"
         raise Unavailable(message) from error
     finally:
-        if is_acquired:  # a process that only shares the lease must not release it
+        if is_acquired:  # Only the process that acquired the lease may release it.
             with contextlib.suppress(Unavailable):
                 await wire.run(_RELEASE, [key], name)
 
@@ -269,7 +269,7 @@ class RedisVersions:
 
         checkpoints = [PartitionKeys(self._app, version, partition).checkpoint for partition in partitions]
         spared = {checkpoint.encode() for checkpoint in checkpoints}
-        for checkpoint in checkpoints:  # The redirects reveal the cluster's nodes.
+        for checkpoint in checkpoints:  # Touch each key to discover the cluster's nodes from the redirects.
             await self._wire.ask(("EXISTS", checkpoint))
 
         deleted_count = 0
@@ -294,7 +294,7 @@ async def discard(link: Link, names: PartitionKeys) -> None:
     """Mark a partition's views as discarded. Nothing is done if they are lost, or have moved to another version."""
     _, text = await link.ask(("WATCH", names.checkpoint), ("GET", names.checkpoint))
     has_views = isinstance(parse_checkpoint(text), Checkpoint)
-    # An empty transaction only ends the WATCH.
+    # If there is nothing to discard, run an empty transaction to release the WATCH.
     await link.transaction([("SET", names.checkpoint, text_of(DISCARDED))] if has_views else [])
 
 
@@ -314,6 +314,6 @@ async def _unlink_discarded(link: Link, checkpoint_key: bytes, keys: Iterable[by
     if parse_checkpoint(text) != DISCARDED:
         await link.ask(("UNWATCH",))
         return False
-    # Readers from earlier releases trust their own checkpoint, so overwrite it along with the first deletion.
+    # Also overwrite an earlier release's checkpoint, so that its readers stop using the partly deleted views.
     discard_commands = [] if text == text_of(DISCARDED).encode() else [("SET", checkpoint_key, text_of(DISCARDED))]
     return await link.transaction([*discard_commands, *(("UNLINK", key) for key in keys)]) is not None

@@ -59,7 +59,8 @@ def build_matches(condition: Condition | None) -> tuple[Match, ...]:
 def _list_required_texts(condition: Condition) -> Iterator[str]:
     """Yield substrings that must appear in the JSON of any metadata that meets a condition."""
     for test in condition.tests:
-        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # no particular key is required
+        # These tests can match without the key.
+        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:
             continue
 
         # For the key "a.b", search for `b":`. Without the opening quote, this matches both {"a":{"b":1}} and {"a.b":1}.

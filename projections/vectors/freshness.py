@@ -45,7 +45,7 @@ class Freshness:
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        wait = 0.0  # trying a lookup first is cheaper than waiting for other owners' texts
+        wait = 0.0  # Don't wait the first time, since this scope may be up to date even if the index lags.
         while not await self._indexed(partition, offset, wait):
             if not await self.count_missing(partition, scope, vector, before=offset):
                 return True
@@ -64,7 +64,7 @@ class Freshness:
         index = keys.index("changed", *scope)
         checkpoint = await self._vectors.checkpoint(partition) or 0
 
-        # Scores are fact offsets. One extra entry shows whether the page has all changes since the checkpoint.
+        # Read the latest changes, plus one extra entry to detect whether there are more. The scores are fact offsets.
         for limit in (_USUAL_LOOKUPS, _MOST_LOOKUPS):
             entries = await self._store.page(partition, index, limit=limit + 1, newest_first=True)
             if sum(offset >= checkpoint for offset, _, _ in entries) <= limit:
@@ -75,7 +75,7 @@ class Freshness:
                     return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
                 return 0
 
-        # There are too many to look up, so all of them count as missing.
+        # Too many memories have changed to look them up, so assume that none are indexed.
         return await self._count_behind(partition, index, checkpoint)
 
     async def _find_missing(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> dict[str, int]:
@@ -87,7 +87,7 @@ class Freshness:
 
     async def _count_behind(self, partition: int, index: str, checkpoint: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""
-        # The caller has already seen more than this many.
+        # The caller has already established this lower bound.
         low = _MOST_LOOKUPS
         high = await self._store.count(partition, index)
         while low < high:

@@ -65,7 +65,7 @@ class IndexWriter:
     async def remove_existing(self, removed_ids: set[str]) -> None:
         """Delete the points that exist for these ids. This works even if the index is full."""
         if stored_ids := await self._vectors.find_stored(sorted(removed_ids)):
-            with suppress(IndexFull):  # Only the tombstones fail to be written, and a later batch will add them.
+            with suppress(IndexFull):  # A full index still deletes the points. A later batch adds their tombstones.
                 await self._vectors.apply(self._partition, (), stored_ids, self.stored)
 
     async def _list_removals(self, records: Sequence[FactRecord], removed_ids: set[str]) -> list[str]:

@@ -118,7 +118,7 @@ class Indexer:
         return self._maker.failed
 
     async def step(self) -> int:
-        """Index the next batch, look ahead, and return the batch's record count."""
+        """Index the next batch and any urgent later changes. Return the number of records in the batch."""
         if time.monotonic() >= self._next_check:
             await self._seek_checkpoint()
             self._next_check = time.monotonic() + self._recheck_seconds
@@ -160,7 +160,7 @@ class Indexer:
         changed_texts, removed_ids = changes(records)
         texts = await self._reader.attach_scopes(changed_texts) if changed_texts else []
         if (changed_texts or removed_ids) and await self._reader.read_projected_offset() < batch_end:
-            return 0  # The views were lost between the reads, so a missing row does not mean a deleted memory.
+            return 0  # The views were lost during this step, so retry rather than treat missing rows as deleted.
 
         # 3. Embed the texts.
         try:
@@ -204,7 +204,7 @@ class Indexer:
 
         projected = await self._store.read_checkpoint(self._partition)
         if projected and not await matches_log(self._log, self._partition, projected):
-            # A memory without a row would count as deleted, and get no vector.
+            # Stop here, or memories missing from the views would be treated as deleted and never indexed.
             message = "the views were built from a different log; indexing is paused until a projector rebuilds them"
             raise Unavailable(message)
 
@@ -216,7 +216,7 @@ class Indexer:
 
 async def belongs_to_log(log: Log, partition: int, stored: Checkpoint) -> bool:
     """Return whether an index's checkpoint matches this log. Raises Unavailable."""
-    if stored.position == START:  # Up to 0.3.0, a checkpoint was only an offset.
+    if stored.position == START:  # Checkpoints from 0.3.0 or earlier have only an offset.
         return stored.offset <= await log.end(partition)
     return await matches_log(log, partition, stored)
 

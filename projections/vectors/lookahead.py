@@ -45,7 +45,7 @@ class Lookahead:
         self._writer = writer
         self._offset = 0
         self._removals_offset = 0
-        """`apply_removals` needs its own offset, because it skips texts that `run` still has to embed."""
+        """How far `apply_removals` has read. It is separate from `_offset`, because the texts still need embedding."""
         self._next_run = 0.0
         self._points: dict[str, Point] = {}
         """The points that were indexed early, by memory id."""
@@ -68,7 +68,7 @@ class Lookahead:
         self._removed_ids.clear()
 
         missing = [text for text in texts if not self._is_cached(text)]
-        # During this call, `_run_if_due` adds to `_removed_ids` and `_points`.
+        # Note that the `_run_if_due` callback may modify `_removed_ids` and `_points` during this call.
         embedded = await self._maker.embed(missing, self._removed_ids, self._run_if_due)
         if embedded is None:
             return None
@@ -91,7 +91,7 @@ class Lookahead:
             page = await self._reader.read_page(self._offset, _PAGE_FACTS)
             records, is_at_end = await self._reader.cut_page(page, end)
             if is_at_end:
-                # Skip this range from now on: on Kafka, an empty read leaves a long poll that delays the next batch.
+                # Avoid reading this empty range again, since Kafka's long poll would delay the next batch.
                 self._offset = end
             if not records:
                 return
@@ -140,7 +140,6 @@ class Lookahead:
         )
 
     def _is_cached(self, text: ScopedText) -> bool:
-        """Return whether this version of the text is already embedded."""
         point = self._points.get(text.id)
         return point is not None and point.version == text.version
 

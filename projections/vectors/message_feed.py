@@ -65,7 +65,7 @@ class FeedCheckpoints(Protocol):
 
 
 class _Message(NamedTuple):
-    """A message waiting to be embedded. `size` is its fact's size in bytes, and `checkpoint` follows that fact."""
+    """A message waiting to be embedded, with the size of its fact in bytes and the checkpoint after that fact."""
 
     tenant: str
     id: str
@@ -92,7 +92,8 @@ class BatchEmbedder:
 
         projected = await self._store.read_checkpoint(partition)
         if projected is None or projected.offset < batch[-1].checkpoint.offset:
-            message = "the views are being rebuilt"  # A missing row may not mean an erased message.
+            # Retry later, since missing rows may belong to messages that still exist.
+            message = "the views are being rebuilt"
             raise Unavailable(message)
 
     async def _make_points(self, partition: int, batch: Sequence[_Message]) -> list[Point]:
@@ -156,7 +157,7 @@ class _Backlog:
         if counted:
             self._enqueue(counted)
         if len(counted) < len(records):
-            # The page extends past `counted_to`, so everything before that is queued.
+            # All messages before `counted_to` are now queued.
             self.queued_to = self.queued_to._replace(offset=self.counted_to)
 
         self._unqueued -= sum(map(_adds_message, counted))

@@ -176,6 +176,6 @@ class Reindexer:
 async def _search_sample(index: Index, sample: _Sample) -> Sequence[VectorHit]:
     try:
         (vector,) = index.embedder.embed([embedded_part(sample.text)])
-    except TextRefused:  # This text could not be indexed either.
+    except TextRefused:  # The model would also have rejected this text during indexing.
         return []
     return await index.vectors.search(sample.scope, vector, _TOP)

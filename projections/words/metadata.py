@@ -76,13 +76,13 @@ class Metadata:
         for column in self._columns.values():
             column.change(texts, added_texts)
 
-        # After an append, cached masks are still valid, just too short. A replacement invalidates them.
+        # Replacing entries invalidates the cached masks. Appending does not, since masks are extended on demand.
         if texts:
             self._masks.clear()
 
     def match_condition(self, condition: Condition) -> Mask:
         """Return a mask of the entries that match a condition. The caller must not modify it."""
-        cache_key = repr(condition)  # The condition itself cannot be the key, because `True` equals 1.
+        cache_key = repr(condition)  # Use the repr as the key, to distinguish `True` from 1.
         mask = self._masks.pop(cache_key, None)
         if mask is None:
             mask = self._evaluate(condition)
@@ -106,7 +106,6 @@ class Metadata:
         return mask
 
     def _get_column(self, key: str) -> _Column:
-        """Return a key's column from the LRU cache, building it if necessary."""
         if key not in self._columns:
             self._columns[key] = _Column(key)
             self._columns[key].change({}, self._texts)

@@ -28,7 +28,7 @@ UNSPACED_RANGES = (
     (0xAC00, 0xD7AF),  # Korean
 )
 UNSPACED = "".join(f"{chr(first)}-{chr(last)}" for first, last in UNSPACED_RANGES)
-"""The same ranges, for a regex character class."""
+"""The scripts that are written without spaces, for use in a regex character class."""
 _UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
 _RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
 _ASCII_WORD = re.compile("[0-9A-Za-z]+")

@@ -23,7 +23,7 @@ _PUNCTUATION = re.compile("[\\s.,;:!?()\\[\\]{}\"'`\u2018\u2019\u201c\u201d\u300
 
 def is_stop_word(word: str) -> bool:
     """Return whether a word is a stop word or only punctuation. Abbreviations such as `IT` and `US` are not."""
-    if word.isalpha():  # Most words need no splitting.
+    if word.isalpha():  # Fast path for words without punctuation.
         return word.lower() in _STOP_WORDS and not (len(word) > 1 and word.isupper())
     parts = [part for part in _PUNCTUATION.split(word) if part]
     return all(part.lower() in _STOP_WORDS and not (len(part) > 1 and part.isupper()) for part in parts)

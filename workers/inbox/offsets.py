@@ -27,7 +27,7 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 _log = logging.getLogger(__name__)
 GROUP = "inbox"
-"""This group has no members, so commits succeed even while the routers are rebalancing."""
+"""The consumer group for inbox offsets. It has no members, so commits succeed even during a rebalance."""
 _POLL_SECONDS = 0.05
 _COORDINATOR_TIMEOUT_SECONDS = 5.0
 """How long to retry while the coordinator has just moved or is loading its groups."""

@@ -60,9 +60,9 @@ class _BootstrapConnection(_Connection):
         try:
             response = await super().send(request, **options)
         except asyncio.CancelledError:
-            self.close()  # The client does not know of this connection, so its `stop` would leave it open.
+            self.close()  # The client does not track this connection, so `stop` would leave it open.
             raise
-        # Without this check, the client would start and then fail an assertion.
+        # Reject an empty broker list, which would later trigger an assertion in aiokafka.
         if getattr(response, "brokers", None) == []:
             message = "no broker is ready; check that Kafka is running and reachable"
             raise KafkaConnectionError(message)
@@ -80,7 +80,7 @@ class _KeptConnection(_Connection):
 
     def send(self, request: object, **options: Any) -> Any:
         """Write the request at once, as aiokafka's own `send` does, and return an awaitable for the response."""
-        # The callback is a bound method, and is the only way to reach the client from here.
+        # The connection has no reference to its client, so get it from the bound `on_close` callback.
         if getattr(self._on_close_cb, "__self__", None) in _silenced:
             message = "the client is closed"
             raise KafkaConnectionError(message)
@@ -104,7 +104,7 @@ class _KeptConnection(_Connection):
         if self._writer.is_closing():
             return
         if sock := self._writer.get_extra_info("socket"):
-            with suppress(OSError):  # The connection is already lost.
+            with suppress(OSError):  # The socket may already be closed.
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
 
 

@@ -51,9 +51,8 @@ def checkpoint_wal(database: sqlite3.Connection, locking: sqlite3.Connection) ->
 def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
     """Checkpoint and restart the write-ahead log, which removes its old content. Return False if a reader blocks it.
 
-    `commit` is a statement that changes something: the first commit after a complete checkpoint restarts the log, and
-    truncates it to its size limit. `wal_checkpoint(TRUNCATE)` does both, but continues without the write lock if it
-    does not get it soon.
+    `commit` can be any write statement, since the first commit after a full checkpoint restarts and truncates the log.
+    We avoid `wal_checkpoint(TRUNCATE)`, which proceeds without the write lock if it cannot acquire it quickly.
     """
     log = path.with_name(f"{path.name}-wal")
     old_salt = _read_salt(log)
@@ -83,7 +82,7 @@ def _read_salt(log: Path) -> bytes:
 
 
 class CheckpointThread:
-    """Checkpoints the write-ahead log in the background, after another thread has reported its commits."""
+    """A background thread that checkpoints the write-ahead log once enough rows have been committed."""
 
     def __init__(self, connect: Callable[[], sqlite3.Connection], path: Path, *, beside: bool | None = None) -> None:
         """Set up the thread. `connect` opens a connection to the file at `path`, which any thread may use.
@@ -103,7 +102,7 @@ class CheckpointThread:
         self._thread = threading.Thread(target=self._run, name="mnemolog-folding")
 
     def start(self) -> None:
-        """Open the connections and start the thread. Opening them here lets the caller see a failure."""
+        """Start the thread. Connections are opened first, so that any error is raised to the caller."""
         if not self._beside:
             _log.debug(
                 "SQLite %s cannot checkpoint during commits (https://sqlite.org/wal.html#walresetbug): commits"
@@ -151,7 +150,7 @@ class CheckpointThread:
             checkpoint_wal(database, locking)
             return
         database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-        for descriptor in open_on(self._path):  # Any one descriptor flushes the whole file.
+        for descriptor in open_on(self._path):  # Calling fsync on any descriptor flushes the whole file.
             os.fsync(descriptor)
             break
 
@@ -165,7 +164,7 @@ def open_on(path: Path) -> Iterator[int]:
     for entry in _DESCRIPTORS.iterdir() if _DESCRIPTORS.exists() else ():
         try:
             descriptor_status = os.fstat(int(entry.name))
-        except OSError:  # already closed, such as the directory's own descriptor
+        except OSError:  # The descriptor was closed after it was listed.
             continue
         if os.path.samestat(descriptor_status, file_status):
             yield int(entry.name)

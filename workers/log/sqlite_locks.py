@@ -60,8 +60,8 @@ class GuardedConnection(sqlite3.Connection):
     _guarded: tuple[Path, tuple[int, int], _OpenDatabase] | None = None
 
     def guard(self, path: Path) -> None:
-        """Take the locks unless the process has them. Call it after the first read, which creates the log's files."""
-        # Even without the locks, the process will notice if its log is removed.
+        """Acquire the file locks if needed. Call this after the first read, which creates the write-ahead log files."""
+        # Locking errors can be ignored, because the process also detects a deleted write-ahead log.
         with _registry.mutex, suppress(OSError):
             status = path.stat()
             identity = (status.st_dev, status.st_ino)
@@ -128,7 +128,10 @@ def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
 
 
 def _is_open_elsewhere(path: Path, database: _OpenDatabase) -> bool:
-    """Return whether the application has opened the database itself. Closing our descriptors would drop its locks."""
+    """Return whether other code in this process has the database open.
+
+    If so, closing our files would drop its locks.
+    """
     try:
         return Path(f"{path}-shm").exists() and any(number not in database.descriptors for number in open_on(path))
     except OSError:

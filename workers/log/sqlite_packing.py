@@ -49,7 +49,7 @@ def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
 
 
 def unpack_value(stored: bytes | None) -> bytes | None:
-    """Decode a stored fact or command value. Other types can occur if the row was edited by hand."""
+    """Decode a stored fact or command value. Values that are not bytes are returned unchanged."""
     return unpack_given(stored) if isinstance(stored, bytes) else stored
 
 

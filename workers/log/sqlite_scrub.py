@@ -16,8 +16,8 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
-# `slack` has one row. `erased` counts the erasing transactions, and `blanked` is that count at the last rewrite. They
-# start unequal, so a file is rewritten once after it gets the table.
+# The `slack` table has one row. `erased` counts the transactions that erased data, and `blanked` is that count at the
+# last rewrite. The initial values differ, to force one rewrite after the table is added.
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS slack (one INTEGER PRIMARY KEY CHECK (one = 1), erased INTEGER, blanked INTEGER,
     looks INTEGER);
@@ -25,9 +25,9 @@ INSERT OR IGNORE INTO slack VALUES (1, 1, 0, 0);
 CREATE TABLE IF NOT EXISTS scrubbed (place TEXT PRIMARY KEY, below INTEGER);
 """
 ERASED = "UPDATE slack SET erased = erased + 1"
-"""Run this in every transaction that erases rows."""
+"""Marks the file as needing a rewrite. Every transaction that erases rows must run this statement."""
 LOOKED = "UPDATE slack SET looks = looks + 1"
-"""A harmless update, used when a commit must change something."""
+"""A harmless update for forcing a non-empty commit."""
 DATABASE, VECTORS = "database", "vectors"
 _BYTES_A_SECOND = 40_000_000  # the assumed speed of a rewrite
 

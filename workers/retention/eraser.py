@@ -43,7 +43,7 @@ def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelo
     lowest = state.list_facts(name, None, 1)
     owned = state.list_owned(_get_owner_hash(state, name), 1)
 
-    # The id depends on the next fact to erase, so a retried round is idempotent and progress gives a new id.
+    # Derive the command id from the next fact to erase, so that a retry reuses the id but each new step gets its own.
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
 
     command = EraseRange(target=EraseTarget(kind=_classify_stream(name), id=identifier, limit=limit))

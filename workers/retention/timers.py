@@ -102,7 +102,7 @@ class TimerPlan:
         return timers
 
     async def _keep_given_memories(self, timers: Sequence[DueTimer]) -> None:
-        """Postpone erasing retired shared memories that are evidence of what a user was told."""
+        """Postpone erasing retired shared memories that must be kept because they appeared in a user's prompt."""
         unchecked = [timer for timer in timers if timer.is_shared and timer not in self._kept_until]
         evidence: set[str] = set()
         for tenant in {timer.tenant for timer in unchecked}:
@@ -134,5 +134,5 @@ def _erase_hidden(hidden: Due, cutoff: int) -> Command | None:
         case HiddenRecord(kind="space"):
             target = EraseTarget(kind="contents", id=hidden.id, cutoff=cutoff, limit=_RANGE_FACTS)
         case _:
-            return None  # The eraser handles memories and owners as soon as they are hidden.
+            return None  # Soft-deleted memories and owners are erased immediately, by the eraser.
     return EraseRange(target=target)

@@ -9,7 +9,7 @@ from __future__ import annotations
 BATCH = 500  # the most commands in one transaction
 _FAST_SECONDS = 2.0
 _SLOW_SECONDS = 15.0
-"""Half of Kafka's transaction timeout. Slower commits shrink the limit before transactions start to be aborted."""
+"""Commits slower than this reduce the batch size. It is half of Kafka's transaction timeout, to avoid aborts."""
 
 
 class BatchLimit:

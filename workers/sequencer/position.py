@@ -29,8 +29,8 @@ class CommandIntake:
     def admit(self, following: int, first: int, records: Sequence[CommandRecord]) -> list[CommandRecord] | None:
         """Return the records to decide now, or None if the log must be read again from `following`.
 
-        `following` is the position, and `first` the lowest offset that the log still has. A gap in the offsets is
-        skipped only if a second read shows it again. Raises Corrupt if commands were lost unread.
+        `following` is the next expected offset, and `first` is the lowest offset still in the log. A gap in the offsets
+        is only skipped once a second read confirms it. Raises Corrupt if commands were deleted before being read.
         """
         if first > following:
             raise lost_commands(first, following)

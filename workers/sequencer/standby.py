@@ -67,7 +67,7 @@ class Standby:
                 self._folded_at = time.monotonic()
             self._save_if_due()
 
-            if not records or state.offset >= end - 1:  # A transaction's marker may take the last offset.
+            if not records or state.offset >= end - 1:  # The last offset may be a transaction marker.
                 self._reached_end = end if not records or state.offset >= end else -1
                 self._on_page(end, end)
                 return True
@@ -85,8 +85,8 @@ class Standby:
 
     async def hand_over(self) -> State:
         """Hand the state to a sequencer that has taken the partition. Later calls load it from the snapshot."""
-        await self._log.end(self._partition)  # Later reads will reach at least this end.
-        await self._read_from_last_record(1)  # drops the state if its last record is gone
+        await self._log.end(self._partition)  # Refresh the end offset, so that later reads reach it.
+        await self._read_from_last_record(1)  # Discard the state if the log was truncated.
         state = await self._load_state()
         self._state = self._last_record = None
         self._reached_end = -1
@@ -116,7 +116,7 @@ class Standby:
         return ()
 
     async def _load_state(self) -> State:
-        """Return the state. Until a record is folded, reload it from the snapshot and check it against the log."""
+        """Return the state, loading and validating the snapshot if no record has been applied yet."""
         if self._state is None or self._last_record is None:
             self._state = await load_state(self._log, self._partition, self._open)
         return self._state

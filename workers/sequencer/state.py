@@ -42,10 +42,7 @@ class Snapshot(Protocol):
     """Persistent storage for a state. If it is lost, the facts are replayed."""
 
     has_own_file: bool
-    """Whether the snapshot is stored in its own file rather than in the log's file.
-
-    Only saves write to its own file.
-    """
+    """Whether the snapshot has a separate file, written only by saves, instead of sharing the log's file."""
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return the key for hashes, the next fact offset, the next command position, and the last command's id."""
@@ -361,7 +358,7 @@ class State:
     # ---- the fold ----------------------------------------------------------------------------------------------------
 
     def apply(self, delta: Delta) -> None:
-        """Apply the changes of one fact."""
+        """Apply one fact's changes to the state."""
         new = self._new
         self._slots.update(delta.slots)
         new.slots.update(delta.slots)
@@ -413,12 +410,12 @@ class State:
             self._hot_groups.pop(message, None)
 
         self._new = empty_delta()
-        # These owners may have rows in the snapshot now, so the cached empty answer no longer holds.
+        # These owners may now have rows in the snapshot, so invalidate their cached empty results.
         self._unowned.difference_update(self._new_owned)
         self._new_written = {}
         self._new_owned = {}
         self._new_ordinals = {}
-        self._hashes = {}  # The cached texts must not outlive an erasure.
+        self._hashes = {}  # The cache keys are user text, which must not survive an erasure.
         self._erased_up_to = {}
         self._prefetched_acceptances = {}
         self._prefetched_facts = {}

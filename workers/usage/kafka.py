@@ -157,7 +157,7 @@ class KafkaUsage:
             raise Unavailable(message) from error
 
     async def _drop(self, producer: AIOKafkaProducer) -> None:
-        """Close this producer, so that the next write opens a new one."""
+        """Close the producer, so that the next write opens a new one."""
         if producer == self._producer:
             self._producer = None
             await close_quietly(producer.stop)
@@ -216,7 +216,7 @@ def _take_record(
 
     try:
         record = decode_usage(key.decode(), value)
-    except (Malformed, UnicodeError):  # The error may quote the record.
+    except (Malformed, UnicodeError):  # Don't log the error, since it may contain personal data.
         _log.warning(
             "skipped a usage record that cannot be read, at offset %d; check who else writes to that topic",
             fetched.offset,

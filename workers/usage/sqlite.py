@@ -32,8 +32,8 @@ CREATE TABLE IF NOT EXISTS last_uses (tenant TEXT, actor TEXT, at INTEGER, PRIMA
 _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
-"""This index is only created by the first redaction, so that older files can still be opened on a read-only disk."""
-# Takes a JSON array of users to exclude because they are under a legal hold.
+"""An index of records with search queries. It is created lazily, so that older files can be opened read-only."""
+# An SQL condition that excludes users under a legal hold, who are passed as a JSON array.
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
@@ -152,7 +152,7 @@ class SqliteUsage:
         self.disconnect()
 
     def disconnect(self) -> None:
-        """Close the file, without an event loop."""
+        """Close the database synchronously."""
         self._database.close()
 
     @contextmanager

@@ -102,7 +102,7 @@ def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -
     """Convert strategies from the caller's JSON to the `Strategy` values that the state stores."""
     folded_strategies = []
     for strategy in strategies:
-        # A valid trigger has exactly one setting. For `never` it is True, which becomes a limit of 1.
+        # A trigger has exactly one setting. The value of `never` is True, which is stored as 1.
         ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
         hashed = reader.hash("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
@@ -121,7 +121,7 @@ def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[st
         for strategy in state.strategies
         if strategy.trigger in counts and counts[strategy.trigger] >= strategy.limit
     }
-    # Alphabetical order puts `extract_memories` before `soft_delete`.
+    # Sort, so that `extract_memories` runs before `soft_delete`.
     return tuple(sorted(due_types - set(state.fired)))
 
 
@@ -155,7 +155,7 @@ def refusal(
     if adds_never and not rules.never_allowed:
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
 
-    # `mark` is the hash of a strategy's JSON.
+    # Compare hashes to check that strategies that have already run are unchanged.
     for fired_type in state.fired if state else ():
         old_hashes = {strategy.mark for strategy in old_strategies if strategy.type == fired_type}
         new_hashes = {strategy.mark for strategy in new_strategies if strategy.type == fired_type}

@@ -26,11 +26,11 @@ SKIPPED = "has not run: the turn was interrupted before it"
 WITHDRAWN_RESULT = "has run, but its result is withdrawn"
 _VERBS = {None: "returned", "failed": "failed", "denied": "was denied, and has not run"}
 _TOOL_NAME = re.compile(r"[\w.:-]{1,64}", re.ASCII)
-"""Matches the tool names that model APIs allow, such as `billing.refund`. These cannot contain a sentence."""
+"""Matches valid tool names, such as `billing.refund`, which are safe to show because they exclude spaces."""
 _UNSAFE = re.compile("[<\x00-\x1f\x85\u2028\u2029]")
 """Characters that could let a text end its block or forge a line."""
 _JSON_BREAK = re.compile(r"[\t\n\r][\t\n\r ]*")
-"""In JSON, these characters only appear between values."""
+"""Matches tabs and line breaks, which are safe to collapse because JSON only allows them between values."""
 _ESCAPE = re.compile(r'\\(?:(["\\])|[bfnrt]|u[0-9a-f]{4})')
 """Matches an escape in a JSON string (RFC 8259, section 7), such as for a quote or line break."""
 

@@ -77,7 +77,7 @@ _TABLE: Mapping[State, Mapping[Event, State]] = {
     "done": {},
 }
 OPEN = frozenset({"running", "waiting", "resumed", "skipped"})
-"""Calls in these states are offered to the next attempt."""
+"""The states of tool calls that are still open, and are handed to the program on a retry."""
 NOT_BEGUN = frozenset({"skipped", "lapsed"})
 """The states of calls that the last attempt ended without starting."""
 NOT_RUN = NOT_BEGUN | {"waiting", "superseded", "dropped"}

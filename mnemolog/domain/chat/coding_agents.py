@@ -60,7 +60,7 @@ def parse_rule_order(prompt: str) -> RuleOrder | None:
 def extract_typed(prompt: str) -> str:
     """Return the part of a prompt that the user typed, or "" if it came from a program or another agent."""
     prompt = prompt.strip()
-    # Editors put the open tabs and the selection first. The selection may contain such a heading, so use the last.
+    # The typed text follows the editor's last heading. Earlier matches may be part of the user's selected text.
     headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading["codex"] or _is_from_editor(prompt)]
     typed = strip_injected(prompt[headings[-1].end() :] if headings else prompt)
 
@@ -99,7 +99,7 @@ def _is_from_editor(prompt: str) -> bool:
 def _is_envelope(text: str) -> bool:
     """Return whether a text is one XML element that wraps a message from another sender.
 
-    Agents keep adding new tags like this.
+    This is a heuristic, because coding agents keep introducing new tags.
     """
     tag = _OPENING_TAG.match(text)
     if tag is None or not text.endswith(f"</{tag[1]}>"):
@@ -114,5 +114,5 @@ def prepare_text(text: str) -> str:
     text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()
     if len(text) <= _LONGEST_CHARACTERS:
         return text
-    kept_length = _LONGEST_CHARACTERS // 2 - 10  # at each end, which leaves room for the ellipsis
+    kept_length = _LONGEST_CHARACTERS // 2 - 10  # Keep this much from each end, leaving room for the ellipsis.
     return f"{text[:kept_length]}\n[…]\n{text[-kept_length:]}"

@@ -34,7 +34,7 @@ _OPENING = re.compile(
 )
 _CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)  # `</recalled`, or `<\/recalled` in JSON
 _TAG = re.compile(rf"<(?={_GAP}{_NAME})", re.IGNORECASE)  # only the `<` of `<recalled` or `<user_rules`
-# Only the `&lt;` of `&lt;recalled` or `&lt;/recalled`, and likewise for `user_rules`.
+# Matches the `&lt;` that starts an escaped `recalled` or `user_rules` tag.
 _DEFUSED_TAG = re.compile(rf"&lt;(?={_GAP}(?:\\?/{_GAP})?{_NAME})", re.IGNORECASE)
 _TEXT_FIELDS = ("content", "text", "output", "stdout", "stderr", "source")
 _MAX_DEPTH = 16
@@ -73,14 +73,14 @@ def _defuse_texts(texts: Sequence[str]) -> list[str]:
 
 
 def _find_block_tags(text: str) -> set[int]:
-    """If the text contains a fake block, return the positions of all our tags.
+    """If the text contains a fake block, return the positions of all mnemolog tags in it.
 
-    Escaping only some of them could create a new block.
+    All must be escaped, or the remaining tags could form a new block.
     """
     closings = [tag.start() for tag in _CLOSING.finditer(text)]
     last_closing = max(closings, default=-1)
 
-    # Try every tag, because one may be inside another's note.
+    # Try a match at every tag, since one can be nested in another's `note` attribute.
     places = [tag.start() for tag in _TAG.finditer(text)]
     openings = filter(None, (_OPENING.match(text, place) for place in places))
     has_block = any(tag["line_end"] is not None or tag.start() < last_closing for tag in openings)

@@ -40,9 +40,9 @@ NOTHING_ADDED = "[nothing that was new at the time; look again if you need it]"
 GIVEN_FULL = "No further look-up is possible in this turn. Answer with what you have."
 PERIOD_SHOWN = "\nNo further text has the words of your query, so these lines are from the whole period."
 MOST_TEXT_CHARACTERS = 500_000
-"""The maximum amount of text to send along with a reply.
+"""The limit on recalled text that is sent along with a reply.
 
-If an omitted text is later erased, the reply is assumed to have repeated it.
+If a text over the limit is later erased, the reply is assumed to have quoted it.
 """
 
 
@@ -73,7 +73,7 @@ def format_tool(api: ModelApi, definition: ToolDefinition) -> dict[str, Any]:
     tool = {"name": name, "description": description} if description else {"name": name}
     forms: dict[str, dict[str, Any]] = {
         "chat_completions": {"type": "function", "function": {**tool, "parameters": schema}},
-        # Responses is strict by default, which would make the model fill in every argument.
+        # Turn off the Responses API's default strict mode, which makes every argument required.
         "responses": {"type": "function", **tool, "parameters": schema, "strict": False},
         "anthropic": {**tool, "input_schema": schema},
     }
@@ -90,16 +90,15 @@ def choose_budget(budget: int, *, whole: bool) -> int:
 
 
 def count_items(budget: int, room: int) -> int:
-    """Return how many items a look-up may return. It gets a third of the remaining room, or more for a large budget."""
+    """Return the item limit for a look-up: a third of the remaining capacity, or more if the budget is large."""
     return min(max(room // 3, room * budget // MOST_BUDGET, _LEAST_ITEMS), room)
 
 
 def has_match(query: str, texts: Iterable[str]) -> bool:
     """Return whether any text contains most of the query's longer words.
 
-    If none does, a look-up with dates returns everything in that period.
-
-    A query such as "summary of the day" has no subject, and would otherwise find nothing or a random text.
+    If not, a look-up with dates falls back to the whole period. This handles generic queries such as "summary of the
+    day".
     """
     stems = set(_WORD_STEM.findall(query.casefold()) or query.casefold().split())
     return any(2 * sum(stem in text for stem in stems) > len(stems) for text in map(str.casefold, texts))

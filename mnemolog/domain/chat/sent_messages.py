@@ -28,7 +28,7 @@ def group_replies(messages: Sequence[Any]) -> Iterator[tuple[int, Any]]:
     """
     for is_output, run in groupby(enumerate(map(dump_object, messages)), lambda pair: _is_output_item(pair[1])):
         numbered = list(run)
-        # Consecutive plain messages are separate replies, because no call or reasoning ties them together.
+        # Merge the items only if they include a tool call or reasoning. Plain messages remain separate replies.
         if is_output and not all("role" in item for _, item in numbered):
             yield numbered[0][0], [item for _, item in numbered]
         else:
@@ -65,7 +65,10 @@ def convert_sent(sent: object) -> list[Json]:
 
 
 def _find_plain_speech(sent: Json) -> str | None:
-    """Return a message's text if it needs no conversion. Text that starts with a word cannot begin with reasoning."""
+    """Return a message's text if it needs no conversion, which is a fast path for plain messages.
+
+    The text must start with a letter or digit, which rules out a leading reasoning tag.
+    """
     if tuple(sent) not in _PLAIN_FORMS or sent["role"] not in ("user", "assistant"):
         return None
     text = sent.get("text", sent.get("content"))
@@ -132,7 +135,7 @@ def _convert_tool_message(fields: Json, parts: Sequence[Mapping[str, Any]]) -> J
 
     converted: Json = convert_message(fields)
     if isinstance(converted.get("text"), str):
-        converted["text"] = format_result(converted["text"])  # The joined parts may still contain Base64 media.
+        converted["text"] = format_result(converted["text"])  # Strip any Base64 media that remains in the joined text.
     return converted
 
 
@@ -144,7 +147,7 @@ def _convert_denials(parts: Sequence[Mapping[str, Any]]) -> list[Json]:
 
 def _convert_result(result: Mapping[str, Any]) -> Json:
     """Convert one result to a tool message that references its call by id, or else by tool name."""
-    if "approval_request_id" in result:  # OpenAI's approval request is itself a call, and this is its result.
+    if "approval_request_id" in result:  # Treat the response to an OpenAI approval request as a tool result.
         decision = {name: result[name] for name in ("approve", "reason") if name in result}
         result = {"call_id": result["approval_request_id"], "output": decision}
 

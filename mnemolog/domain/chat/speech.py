@@ -12,7 +12,7 @@ from mnemolog.domain.chat.model_apis.finish_reasons import UNFINISHED
 NO_WORDS = "\u2060"
 """The stored content of a reply without text. Facts cannot have empty content, so we use an invisible character."""
 NEEDS_REPLY = "mnemolog.needs_reply"
-"""Release 0.3.0 set this flag on prompts that a guard could still block. It hides them until the next message."""
+"""A legacy flag (0.3.0) that hides a prompt until the next message, in case a guardrail blocks it."""
 ABOUT_RULES = "mnemolog.about_rules"
 """Marks a turn that manages rules. Such turns are not speech, or they would duplicate the rule and outlive it."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
@@ -101,11 +101,12 @@ def _strip_reasoning(text: str) -> str:
             kept.append(text[start : opening.start()])
             start = tag.end()
             opening = None
-        elif start == 0:  # a lone closing tag, and nothing has been removed yet
+        elif start == 0:  # a closing tag without an opening tag
             backticks += text.count("`", counted_to, tag.start())
             counted_to = tag.start()
             if not _is_mention(text, tag, is_in_code=backticks % 2 == 1):
-                start = tag.end()  # Some chat templates put the opening tag into the prompt.
+                # Treat the preceding text as reasoning, since some chat templates put the opening tag in the prompt.
+                start = tag.end()
 
     rest = text[start:]
     was_cut_off = opening is not None and rest.lstrip().startswith(opening[0])
@@ -135,7 +136,7 @@ def _is_machinery(metadata: str | None) -> bool:
         return False
 
     kind = str(item.get("type", "message"))
-    if kind != "message":  # A caller's metadata may also have an `item`, such as a product with a type.
+    if kind != "message":  # Make sure that this is an SDK item, since a caller's metadata may also use the key `item`.
         return '"openai-agents"' in metadata or kind == "reasoning" or kind.endswith(("_call", "_output"))
 
     parts = item.get("content")

@@ -108,12 +108,12 @@ class TrackedCall(Generic[_Row]):
     def apply(self, event: Event) -> None:
         """Update the call's state for an event."""
         if event == "start":
-            # The attempt that is starting was already counted when it received the call, so count the one it replaces
-            # instead.
+            # The starting attempt is no longer an *other* holder, but the attempt it replaces becomes one if it may
+            # have run the call.
             self.other_holders = max(self.other_holders - 1, 0)
             if self.state not in NOT_RUN:
                 self.other_holders += 1
-        elif event == "wait":  # The tool itself reports that it has not been approved.
+        elif event == "wait":  # The tool is waiting for approval, so no attempt can have run it.
             self.other_holders = 0
         self.state = advance(self.state, event)
 
@@ -239,7 +239,7 @@ def track_calls(
         else:
             tracker.add(row)
 
-    # Editing or undoing the reply, or the turn's question, stops the call.
+    # Stop any call whose reply or question was withdrawn by an edit or undo.
     for tracked in tracker.calls:
         if tracked.reply.get("withdrawn") or (turn[0]["role"] == "USER" and turn[0].get("withdrawn")):
             tracked.apply("stop")
@@ -256,7 +256,7 @@ class _Tracker(Generic[_Row]):
         """The last reply's calls, and any earlier ones that are still open."""
         self._by_key: dict[tuple[str | None, bool], deque[TrackedCall[_Row]]] = defaultdict(deque)
         """The calls, indexed by each key that a result may use and by whether they are withdrawn."""
-        # The last row that started any tools. The attempt that stored it now owns the turn.
+        # The last row that started a tool, which identifies the current attempt.
         self._last_move: Mapping[str, Any] = {}
 
     def add(self, row: _Row) -> None:
@@ -278,7 +278,7 @@ class _Tracker(Generic[_Row]):
 
         later_calls = [call for call, _ in _list_calls_in(row)]
         names = {call.name for call in later_calls}
-        # Without a question id, the idempotency key only depends on the tool and its parsed arguments.
+        # Compute keys without a question id, to compare calls by tool and arguments alone.
         keys = {make_key("", call.name, call.arguments) for call in later_calls}
         for call, tracked in open_calls:
             if call.name in names:
@@ -288,8 +288,7 @@ class _Tracker(Generic[_Row]):
         """Apply a note such as `{"event": "wait", "of": <hash of a call's key>}`. Without `of`, any call matches."""
         note = _read_note(row)
         calls = [tracked for call, tracked in self._current if note.get("of") in (None, hash_call_key(call.key))]
-        # Only the latest attempt can report that a call has not run. An older one cannot know, because the call may be
-        # running.
+        # Ignore "not run" reports from older attempts, since the latest attempt may be running the call.
         is_last_mover = read_attempt(row) == read_attempt(self._last_move)
         awaiting = [*filter(_awaits_result, calls)] if is_last_mover else []
 
@@ -300,7 +299,8 @@ class _Tracker(Generic[_Row]):
             case "offer":
                 for tracked in calls:
                     tracked.other_holders += 1
-            # Calls without ids share a key. They run in order, so "wait" applies to the first and "skip" to the last.
+            # Calls without ids may share a key. Since they run in order, apply "wait" to the first and "skip" to the
+            # last.
             case "wait" if awaiting:
                 awaiting[0].apply("wait")
             case "skip" if awaiting:
@@ -313,7 +313,7 @@ class _Tracker(Generic[_Row]):
             for _, tracked in self._current:
                 tracked.apply("reply")
             self._current = [(call, tracked) for call, tracked in self._current if tracked.state in OPEN]
-        else:  # An unfinished reply may contain calls that its SDK ran.
+        else:  # Even an interrupted reply may include calls that the SDK ran.
             self.add_later_calls(row)
 
         for call, result in _list_calls_in(row):
@@ -337,7 +337,7 @@ class _Tracker(Generic[_Row]):
                 tracked.apply("given up" if is_given_up else "result")
                 continue
 
-            is_repeated = nth > 0 and result is row  # One text may answer several calls.
+            is_repeated = nth > 0 and result is row  # Don't list a message twice if it answers several calls.
             follows_real_result = is_given_up and (key, False) in self._by_key
             if not is_repeated and not follows_real_result:
                 self.calls.append(TrackedCall(result, None, result, "done"))
@@ -405,7 +405,7 @@ def _list_results_in(row: _Row) -> list[tuple[str | None, _Row]]:
     if items and all(map(is_approval, items)):
         return []
 
-    # Results may be stored as separate parts. If they are not, the message's text is the result of every call it
+    # Use the individual result parts if there are any. Otherwise, the message's text answers every call that it
     # references.
     results = [] if names_call(metadata) else [*filter(is_result, items)][:_MOST_CALL_IDS]
     if results:

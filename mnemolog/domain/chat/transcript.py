@@ -62,7 +62,7 @@ def order_rows(rows: Sequence[_Row]) -> list[_Row]:
 
 
 def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[list[_Item]]:
-    """Group items by their question. Replies to questions that precede the first item come first."""
+    """Group items by question, starting with replies whose question precedes the first item."""
     links = [describe(item) for item in items]
     turns: dict[str, _Turn[_Item]] = {}
     older_turns: dict[str, list[_Item]] = {}
@@ -80,7 +80,7 @@ def _split(items: Sequence[_Item], describe: Callable[[_Item], Link]) -> list[li
         elif question in older_turns or _is_before_first(question, links, index):
             older_turns.setdefault(question, []).append(item)
         else:
-            # If the question was erased before an import, its id has no real timestamp.
+            # Cap the timestamp at the reply's, since an import gives erased questions placeholder ids.
             _insert_turn(turns, question, _Turn(_get_timestamp(min(question, link.id)), [item]))
 
     return [*(older_turns[question] for question in sorted(older_turns)), *(turn.items for turn in turns.values())]
@@ -94,8 +94,8 @@ def _get_timestamp(identifier: str) -> str:
 def _is_before_first(question: str, links: Sequence[Link], reply_index: int) -> bool:
     """Return whether a reply's question is missing because it precedes these messages, not because it was erased.
 
-    Ids from one batch or import share a timestamp, so we then check for a gap in the numbers just before the reply.
-    Exports have no numbers, but don't need them because they contain the whole conversation.
+    If the timestamps are equal, as within a batch or import, a gap in the message numbers before the reply indicates an
+    erasure. Exports have no numbers, but they always contain the whole conversation.
     """
     asked, began = _get_timestamp(question), _get_timestamp(links[0].id)
     if asked != began:

@@ -31,7 +31,7 @@ def mark_draft(context: DecisionContext, draft: Draft) -> Draft:
 def index_expired(reader: StateReader, fact: Fact, delta: Delta) -> None:
     """Record the ids of the memories or messages that this fact removes because they expired."""
     removal = fact.payload
-    if "expired" not in removal.model_fields_set:  # This runs for every fact, and `isinstance` is much slower.
+    if "expired" not in removal.model_fields_set:  # Avoid `isinstance`, which is too slow to run for every fact.
         return
 
     ids = [message_of(took.subject) for took in removal.took] if isinstance(removal, MessageErased) else [fact.subject]

@@ -78,9 +78,10 @@ class InboxPositions:
         if self.covers(position):
             return
 
-        # A notice has no time, so use the command's. The time is capped so that it cannot cover future records.
+        # Fall back to the command's timestamp if the position has none. Cap it, so that future records are not treated
+        # as duplicates.
         time = min(position.time or arrived_at, arrived_at + _CLOCK_SKEW)
-        # A broker's clock can go backwards, and earlier records must stay covered.
+        # Never move the timestamp backwards, even if the broker's clock does.
         furthest = self.find(position.inbox, position.partition)
         self._furthest[position.partition] = position._replace(time=max(time, furthest.time) if furthest else time)
 

@@ -47,7 +47,7 @@ class RepairSelection:
             return []
 
         if reason == _NO_QUESTION:
-            # The question may come later, for example from another partition.
+            # Hold the reply until its question arrives, possibly from another partition.
             data = event.get("data")
             question = str(data.get("question")) if isinstance(data, dict) else ""
             self._replies[question].append((record.time, event))
@@ -64,14 +64,14 @@ class RepairSelection:
         if question not in self._arrivals:
             return []
 
-        # After a day, a sequencer no longer knows whether a corrected question was accepted and then erased.
+        # Only release replies sent within a day of the question. Beyond that, the sequencer cannot tell whether the
+        # question was erased.
         waiting = self._replies.pop(question, [])
         replies = [reply for arrival, reply in waiting if abs(arrival - self._arrivals[question]) < DAY]
         self.omitted[_ORPHANED] -= len(replies)
         return replies
 
     def _explain_omission(self, event: Event, reason: str) -> str:
-        """Return the reason for skipping an event, or "" to keep it."""
         if not event:
             return "unreadable"
 

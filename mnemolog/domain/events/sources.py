@@ -17,10 +17,10 @@ _MAX_CREDENTIALS = 10_000
 
 
 def ignores_source(command: Command) -> bool:
-    """Return whether this command's id must be the same regardless of the event's `source`.
+    """Return whether this command's id must be independent of the event's `source`.
 
-    A reply must find a question that was sent under another source. A space without a deduplication key is routed by
-    its command id, so a retry under a new id would reach a sequencer that has never seen the first attempt.
+    This applies to messages, so that a reply can find a question sent from another source. It also applies to a space
+    without a deduplication key, which is routed by command id, so that retries reach the same sequencer.
     """
     if isinstance(command, CreateSpace):
         return command.parts[0].deduplication_key is None
@@ -32,10 +32,7 @@ class SecondSources:
 
     def __init__(self) -> None:
         self._first_sources: dict[tuple[str, str], int | None] = {}
-        """Maps each credential to a hash of its first source, since sources can be long.
-
-        None means already reported.
-        """
+        """Maps each credential to a hash of the first source it used, or to None once a second source was reported."""
 
     def record(self, tenant: str, actor: str, source: str) -> bool:
         """Record a source, and return True if it is the credential's second."""

@@ -22,7 +22,7 @@ class Tree:
         """Add a leaf."""
         node = hashlib.sha256(b"\x00" + link).digest()
         size = self.size
-        # As with a carry in binary addition, each trailing 1 bit is a subtree of equal size to merge with.
+        # Merge subtrees of equal size, like carries in binary addition.
         while size & 1:
             node = hashlib.sha256(b"\x01" + self._subtree_roots.pop() + node).digest()
             size >>= 1

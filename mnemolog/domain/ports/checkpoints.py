@@ -48,7 +48,7 @@ def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) ->
     offset = records[-1].offset + 1
     last = next(filter(_has_position, reversed(records)), None)
     if last is None or last.completed < checkpoint.position:
-        return checkpoint._replace(offset=offset)  # the position never moves backwards
+        return checkpoint._replace(offset=offset)  # Never move the command position backwards.
     return Checkpoint(offset, last.completed, digest_command(last.headers["command"]))
 
 
@@ -57,13 +57,13 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     if checkpoint.offset > await log.end(partition):
         return False
 
-    # Usually, the record that set the checkpoint's position still exists.
+    # In the usual case, compare the checkpoint with the record that set its position.
     last_record = await read_last_record(log, partition, checkpoint.offset, _has_position)
     if last_record is not None and last_record.completed >= checkpoint.position:
         has_same_command = checkpoint.command in {"", digest_command(last_record.headers["command"])}
         return last_record.completed == checkpoint.position and has_same_command
 
-    # That record is missing. Compaction can explain this only if there is a gap right before the checkpoint.
+    # The checkpoint's record is missing. If there is no gap in the offsets, compaction cannot be the cause.
     if last_record is not None and last_record.offset == checkpoint.offset - 1:
         return False
     return checkpoint.position == START or await _was_replaced(log, partition, checkpoint)
@@ -72,19 +72,20 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
 async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether compaction may have removed the record before a checkpoint.
 
-    That requires a later record: an `Erased` fact or the next control record.
+    This is only possible if a later `Erased` fact or control record exists.
     """
     start = checkpoint.offset
-    end = await log.end(partition)  # An embedded log may have just replaced the record.
+    end = await log.end(partition)  # Fetch the end again, in case the record was just replaced.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if next_record := next(filter(_has_position, page), None):
             try:
                 position = next_record.completed
-            except (KeyError, ValueError):  # A corrupt record proves nothing; the next reader reports it.
+            except (KeyError, ValueError):
+                # Assume a match, and leave the corrupt record for the next reader to report.
                 return True
 
-            # The next record must continue from the checkpoint. If it is the first fact of a command that the
-            # checkpoint already covers, the log has the same facts at different offsets.
+            # Check that the next record continues from the checkpoint. If it starts a command that was already applied,
+            # the offsets have shifted.
             starts_same_command = position == checkpoint.position and next_record.headers.get("index") == "0"
             is_same_epoch = position.epoch == checkpoint.position.epoch
             return is_same_epoch and position >= checkpoint.position and not starts_same_command

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Literal
 
-# Combining marks are never word characters, but two half-width Japanese signs are, and decompose into marks.
+# Matches long runs that may be combining marks: non-word characters, plus two half-width Japanese signs that decompose
+# into marks.
 _POSSIBLE_MARKS = re.compile(r"[\W\uff9e\uff9f]{64,}")
 _Form = Literal["NFC", "NFD", "NFKC", "NFKD"]
 _DECOMPOSED: dict[_Form, _Form] = {"NFC": "NFD", "NFD": "NFD", "NFKC": "NFKD", "NFKD": "NFKD"}
@@ -27,7 +28,7 @@ def normalize_unicode(form: _Form, text: str) -> str:
     if text.isascii():
         return text
     if len(text) > _SLICE_CHARACTERS:
-        # One character can expand to 18, including spaces, so slice the text after decomposing it.
+        # Decompose first and then split at spaces, since one character can expand to as many as 18, including spaces.
         starts = range(0, len(text), _SLICE_CHARACTERS)
         text = "".join(_normalize_slice(_DECOMPOSED[form], text[start : start + _SLICE_CHARACTERS]) for start in starts)
         return "".join(_normalize_slice(form, part) for part in iterate_slices(text, SPACE))

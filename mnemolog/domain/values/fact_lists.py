@@ -53,7 +53,7 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _name_lists(record: FactRecord) -> Iterator[str]:
-    stream = record.key.rpartition("@")[0]  # a tombstone has no headers
+    stream = record.key.rpartition("@")[0]  # Use the key, since tombstones have no headers.
     tenant = tenant_of(stream)
     identifier = own_id(stream)
     yield of_stream(tenant, identifier)

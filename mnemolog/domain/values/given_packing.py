@@ -12,9 +12,9 @@ import zlib
 
 _FIELD = b'"given":'
 _SENTINEL = b"\x01"
-"""This byte is invalid in JSON, so a caller's text can never look like a packed list."""
+"""Marks a packed list. This byte is invalid in JSON, so it cannot be confused with a caller's text."""
 _ENTRY = rb'\{"id":"[0-9a-f-]{36}","version":[0-9]+\}'
-# Input that is not JSON may contain the marker byte. That byte is packed too, so that any input round-trips.
+# Also match a literal marker byte, so that even input that is not JSON survives a round trip.
 _PLAIN = re.compile(rb"%s(\[%s(?:,%s)++\]|%s)" % (_FIELD, _ENTRY, _ENTRY, _SENTINEL))
 _PACKED = re.compile(rb"%s%s([A-Za-z0-9+/=]*+);" % (_FIELD, _SENTINEL))
 _DICTIONARY = b'","version":2},{"id":"","version":1}][{"id":"01","version":1},{"id":"01'

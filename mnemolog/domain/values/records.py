@@ -9,14 +9,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
-# The key of the control record, which stores how far commands have been processed when no fact shows that.
+# The key of the control record, which tracks progress through the commands when they produce no facts.
 CONTROL_KEY = "position"
 INBOX_HEADER = "inbox-positions"
 """The control record header with the inbox offsets that the partition has received."""
 UNREADABLE_HEADER = "\udcff"
 """The placeholder for a header name that is not UTF-8. No valid name decodes to this value."""
 CLOCK_HEADER = "clock"
-# Any producer can write a command's headers and key, so longer numbers are ignored.
+# Digit limits for the clock header and the slot key, which are untrusted input. Longer numbers are ignored.
 _CLOCK_DIGITS = 17
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20

@@ -29,8 +29,8 @@ LARGEST_REQUEST = _MAX_MESSAGE_BYTES - 4_096
 
 _ESSENTIAL_SETTINGS = frozenset({"cleanup.policy", "message.timestamp.type"})
 _ADVISED: Mapping[str, str] = {
-    "compression.type": "uncompressed",  # publishers may not have the library for a broker's codec
-    "message.timestamp.type": "LogAppendTime",  # Kafka rejects records if the producer's clock is an hour ahead
+    "compression.type": "uncompressed",  # Publishers may not support the broker's default codec.
+    "message.timestamp.type": "LogAppendTime",  # Avoids rejections due to producer clock skew.
 }
 
 
@@ -65,7 +65,7 @@ def _make_settings(**overrides: str | int) -> dict[str, str]:
 _COMMAND_SETTINGS = _make_settings(
     cleanup_policy="delete",
     retention_ms=7 * _DAY_MS,
-    retention_bytes=-1,  # a broker's default could delete records that were never read
+    retention_bytes=-1,  # A size limit could delete unread records.
     message_timestamp_type="LogAppendTime",
 )
 TOPICS = (

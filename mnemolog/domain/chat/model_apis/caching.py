@@ -24,7 +24,7 @@ _OPENAIS_OPTIONS = "prompt_cache_options"
 _CLAUDES_FIELD, _OPENAIS_FIELD = "cache_control", "prompt_cache_breakpoint"
 # Claude allows four breakpoints per request, and we mark two questions (rule 2).
 _MOST_BREAKPOINTS, _CACHED_QUESTIONS = 4, 2
-_AT_THE_TOOLS = -1  # A *place* is a message's index. Tools come before all messages.
+_AT_THE_TOOLS = -1  # The position of the tool definitions, which precede all messages.
 
 
 def add_history_breakpoints(messages: Sequence[Any], fields: Mapping[str, Any]) -> list[Any]:
@@ -116,7 +116,7 @@ def _find_openais_end(body: Mapping[str, Any], *, has_breakpoints: bool) -> dict
 
 
 def _add_breakpoint(message: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Add a breakpoint to a message's last text, preserving any fields that the caller set on that part."""
+    """Add a breakpoint to a message's last text part, preserving any fields that the caller set."""
     if isinstance(message["content"], str):
         return {**message, "content": [{"type": "text", "text": message["content"], **fields}]}
 

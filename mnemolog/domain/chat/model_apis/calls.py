@@ -43,7 +43,7 @@ _HOSTED_TYPE = re.compile("server|hosted|mcp")  # as in `server_tool_use` or `mc
 _LINK_FIELDS = ("call_id", "tool_call_id", "toolCallId", "toolUseId", "tool_use_id")
 _ARGUMENT_FIELDS = ("arguments", "input", "args", "action", "actions", "operation", "parameters")
 _CONTENT_FIELDS = ("content", "response", "output", "result", "errorText", "error")
-# If a built-in tool's call has no arguments field, all fields except these are its arguments.
+# Fields to exclude when a built-in tool's arguments are given as top-level fields of the call.
 _ENVELOPE_FIELDS = frozenset(
     (*_LINK_FIELDS, *_ARGUMENT_FIELDS, "id", "type", "name", "index", "status", "execution", "caller", "created_by")
 )
@@ -56,7 +56,8 @@ def list_calls(metadata: Mapping[str, Any]) -> list[dict[str, str]]:
     """
     calls = [read_call(call) for call in list_field_calls(metadata) if not _is_hosted(call)]
     if isinstance(parts := metadata.get("parts"), list):
-        known_ids = {"", *(call["id"] for call in calls)} if calls else ()  # LangChain lists each call in both places.
+        # Skip duplicates, since LangChain lists each call in both `tool_calls` and the content.
+        known_ids = {"", *(call["id"] for call in calls)} if calls else ()
         calls += [call for call in map(read_call, select_open_calls(map(unwrap, parts))) if call["id"] not in known_ids]
     return [call for call in calls if call["id"] or call["name"]]
 
@@ -155,7 +156,7 @@ def pair_finished(items: Iterable[Item]) -> list[tuple[Item, Item]]:
     for item in items:
         places = waiting[get_key(item)]
         if is_result(item):
-            if places:  # Vercel tools may report progress before their result.
+            if places:  # A preliminary Vercel result leaves its call open.
                 results[places[0] if item.get("preliminary") else places.popleft()] = item
         elif is_call(item) and not _is_hosted(item) and ("toolCallId" in item or _is_plain(item)):
             if _has_result(item):
@@ -188,7 +189,7 @@ def select_open_calls(items: Iterable[Item]) -> list[Item]:
             positions_by_key.setdefault(get_key(item), []).append(position)
             answered = [position] if _has_result(item) else []
 
-        if "toolCallId" in item:  # The program has run this call, but the model has not seen the result.
+        if "toolCallId" in item:  # In Vercel's SDK, the call stays open until the next step shows the model its result.
             closed_by_next_step += answered
         else:
             for call_position in answered:
@@ -240,7 +241,7 @@ def _flatten_call(call: Item) -> Item:
 
 
 def _is_hosted(call: Item) -> bool:
-    """Return whether the provider runs a call itself, as with a web search."""
+    """Return whether the provider runs a tool call itself, as with a web search."""
     kind = _get_type(call)
     if "approval" in kind or call.get("execution") == "client":
         return False
@@ -249,7 +250,7 @@ def _is_hosted(call: Item) -> bool:
         or call.get("execution") == "server"
         or any(call.get(name) for name in ("providerExecuted", "tool_type", "toolType"))
         or (isinstance(place := call.get("environment"), Mapping) and _get_type(place).startswith("container"))
-        # LiteLLM mixes Anthropic's server-side calls in with the others.
+        # LiteLLM returns Anthropic's server-side calls like ordinary ones, so recognise them by their id prefix.
         or get_id(call).startswith(("srvtoolu_", "mcptoolu_"))
     )
 

@@ -35,7 +35,7 @@ def read_event(event: Any) -> str | None:
     if not is_piece(name) or _MACHINERY.search(name):
         return None
 
-    # Find the nested text, and classify it by the innermost name, because Anthropic uses the same events for reasoning.
+    # Use the innermost type to tell text from reasoning, because Anthropic sends both in the same kind of event.
     is_speech = bool(_SPEECH.search(name))
     for _ in range(_MAX_DEPTH):
         if not isinstance(payload, Mapping):
@@ -49,7 +49,7 @@ def read_event(event: Any) -> str | None:
 def open_event(event: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
     """Return an event's name and fields. The name is "" for unnamed events, such as chunks."""
     if name := _get_name(event):
-        data = event.get("data")  # Mistral's client keeps the envelope of server-sent events.
+        data = event.get("data")  # Mistral's client leaves the payload wrapped in `data`.
         return name, data if isinstance(data, Mapping) and data.get("type") == name else event
     for key, payload in event.items():  # Bedrock uses the enclosing field as the event name.
         if isinstance(payload, dict) and (is_piece(str(key)) or is_boundary(str(key))):

@@ -63,5 +63,4 @@ def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
 
 
 def _repair(text: str) -> str:
-    """Replace lone surrogates, which UTF-8 cannot encode."""
     return text.encode(errors="replace").decode()

@@ -9,7 +9,7 @@ Ending = Literal["cut", "refused", "paused", "failed"]
 UNFINISHED = "mnemolog.unfinished"
 """Marks a reply that is not a complete answer, so its tool calls must not run. The value is the reply's `Ending`."""
 
-# The names used by OpenAI, Anthropic, Google, Mistral, Bedrock, Cohere, Vercel and compatible servers.
+# The finish reasons used by OpenAI, Anthropic, Google, Mistral, Bedrock, Cohere, Vercel and compatible servers.
 _REASONS: Mapping[Ending, tuple[str, ...]] = {
     "cut": (
         *("length", "max_tokens", "model_length", "model_context_window_exceeded", "incomplete", "continuation"),
@@ -26,12 +26,12 @@ _REASONS: Mapping[Ending, tuple[str, ...]] = {
         *("malformed_function_call", "malformed_tool_use", "malformed_model_output", "malformed_response"),
         *("unexpected_tool_call", "too_many_tool_calls", "missing_thought_signature", "schema_enforcement_failed"),
         *("escalation", "pup_limited_disabled", "budget_exceeded", "image_other"),
-        "OTHER",  # This is Gemini's reason. Vercel uses the lowercase word for any reason that its SDK does not know.
+        "OTHER",  # Gemini's failure reason, not to be confused with Vercel's lowercase "other".
     ),
 }
 _ENDINGS = {reason: ending for ending, reasons in _REASONS.items() for reason in reasons}
 _NO_REASONS = ("other", "unknown", "FINISH_REASON_UNSPECIFIED")
-"""Clients fill in these defaults, even if a stream was interrupted."""
+"""Default finish reasons to ignore, because clients set them even if a stream was interrupted."""
 _RUNNING = ("queued", "in_progress")
 _REASON_FIELDS = ("finish_reason", "finishReason", "stop_reason", "stopReason", "done_reason")
 """The first field found is used, because vLLM has both `finish_reason` and an unrelated `stop_reason`."""
@@ -44,7 +44,7 @@ _RELAYED_REASON_PATHS = (
     ("delta", "provider_specific_fields", "stop_reason"),
 )
 """Where relays put the provider's original reason, as in `{"native_finish_reason": "MALFORMED_RESPONSE"}`."""
-# The nested fields to search for a reason. An *envelope* is a reply, or the content of one of these fields.
+# The nested fields that may contain a finish reason. The code calls a reply or any of these fields an *envelope*.
 _WRAPPERS = (
     *("choices", "candidates", "chunk", "data", "delta", "message", "messageStop"),
     *("response", "interaction", "response_metadata"),

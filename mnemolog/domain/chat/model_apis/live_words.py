@@ -48,7 +48,7 @@ class LiveWords:
     def end(self, stored_text: str) -> list[str]:
         """Finish the reply, and return any text that has not been shown yet.
 
-        If no chunk had text, that is all of it.
+        If no text was streamed, this is the whole of `stored_text`.
         """
         rest = join_pieces([self._buffer]) if self._has_begun else stored_text
         pieces = self._separate(rest) if rest else []
@@ -64,7 +64,8 @@ class LiveWords:
 
     def _skip_reasoning(self, piece: str) -> None:
         """Remove leading reasoning from the buffer once the actual answer starts."""
-        if self._is_in_reasoning and ">" not in piece:  # Reading the block again for each piece would be quadratic.
+        # Only rescan the buffer if a closing tag may have arrived, to avoid quadratic time.
+        if self._is_in_reasoning and ">" not in piece:
             return
 
         reasoning, speech = split_leading_reasoning(self._buffer)

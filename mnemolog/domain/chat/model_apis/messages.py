@@ -55,9 +55,9 @@ _API_FIELDS = (
     *("tool_calls", "tool_call_id", "function_call", "refusal", "annotations", "audio"),
     *("reasoning", "reasoning_content", "reasoning_details", "thinking", "images", "tool_name"),
 )
-"""These fields are also allowed alongside `text`. Any other unknown field is treated as a misspelling."""
+"""Model API fields that are allowed alongside `text`. Other unknown fields are rejected as typos."""
 _REPLY_FIELD_TYPES: Mapping[str, Any] = {"metadata": Mapping, "created": str | date, "name": str, "title": str}
-"""The expected types of our own fields in a reply. A field with any other type must belong to the provider."""
+"""The expected types of mnemolog's own reply fields, to tell them from provider fields with the same name."""
 # The reply fields that are exempt from `strip_request`.
 _KEPT_WHOLE = frozenset((*_OWN_FIELDS, *_API_FIELDS, *CALL_FIELDS, "parts"))
 _ROLES = {"developer": "system", "model": "assistant"}
@@ -110,7 +110,7 @@ def convert_reply(reply: Any, *, offers_calls: bool = False) -> dict[str, Any]:
         raise ValueError(detail)
 
     content = message.get("content")
-    if content is None and not message.get("thought"):  # Gemini flags the text of its reasoning as a `thought`
+    if content is None and not message.get("thought"):  # Skip Gemini's reasoning, which is text with a `thought` flag.
         content = message.get("text")
     if not isinstance(content, str | list | tuple | None):
         raise ValueError(_NO_WORDS_FOUND)  # noqa: TRY004 -- callers handle all unusable replies the same way
@@ -133,7 +133,7 @@ def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str,
     """Split a message into standard fields and extras. The role is normalised, and `content` is left out."""
     has_api_field = any(name in message for name in ("content", *_API_FIELDS))
     has_api_form = message.get("type") == "message" or (has_api_field and "text" not in message)
-    # APIs can add any field. In our own format, unknown fields are kept so that they are rejected as misspellings.
+    # In an API's format, any unknown field becomes metadata. In our own format, it is left for validation to reject.
     extra_names = message.keys() - _OWN_FIELDS if has_api_form else _API_FIELDS
 
     fields, extras = {}, {}
@@ -149,7 +149,6 @@ def _split_fields(message: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str,
 
 
 def _read_content(content: object, role: object, on_loss: OnLoss | None) -> tuple[object, dict[str, Any]]:
-    """Split a message's content into its text and extras. Raises ValueError."""
     if role == "tool" and not _is_content(content):
         return format_result(content, on_loss=on_loss), {}
     if not isinstance(content, list | tuple):
@@ -178,17 +177,17 @@ def _select_reply_fields(message: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in message.items():
         if name not in _KEPT_WHOLE:
             unknown[name] = value
-        # Drop our own field names unless they are listed in `_REPLY_FIELD_TYPES`. Nothing is an instance of `()`.
+        # Keep our own fields only if they have the expected type. Unlisted ones default to `()`, which matches nothing.
         elif name not in _OWN_FIELDS or (value and isinstance(value, _REPLY_FIELD_TYPES.get(name, ()))):
             known[name] = value
     return {**known, **strip_request(unknown)}
 
 
 def _has_broken_off(reply: Any, message: Mapping[str, Any]) -> bool:
-    """Return whether a stream ended in the middle of a call. Clients don't raise if a relay closes it cleanly."""
+    """Return whether a stream ended in the middle of a tool call, which clients don't always report as an error."""
     if has_reason(reply):
         return False
-    if message.get("tool_call_chunks"):  # Merged LangChain chunks, whose `tool_calls` are guesses.
+    if message.get("tool_call_chunks"):  # Check LangChain's raw chunks, since it parses partial JSON into `tool_calls`.
         return ends_within_call([message])
     return is_stream(message.get("content")) and ends_within_call(message["content"])
 
@@ -235,15 +234,15 @@ def _select_with_steps(fields: Mapping[str, Any], *, offers_calls: bool) -> dict
     if not fields:
         return {}
 
-    # This drops Base64, and the largest fields beyond a megabyte. Either can affect a call or result.
+    # This strips Base64 data and oversized fields, which may damage a tool call or result.
     extras = select_extras(fields)
     calls, finished = _list_plain_calls(fields), _list_plain_finished(fields)
 
-    # If that damaged any finished calls or dropped results, store them in a plain form that fits.
+    # If any finished calls were damaged or results dropped, store truncated copies instead.
     if [step.call for step in finished] != [step.call for step in _list_plain_finished(extras)]:
         fitted = _fit_finished(finished)
-        # A finished call may also be in `calls`. Keep both copies identical, or it would look as if it had not run. The
-        # key is its (id, name, arguments).
+        # Apply the same truncation to any copy of a finished call in `calls`, or it would look like a call that has not
+        # run. Calls are matched by (id, name, arguments).
         shortened = {(*old.call.values(),): new.call for old, new in zip(finished, fitted, strict=True)}
         calls = [shortened.get((*call.values(),), call) for call in calls]
         extras = select_extras({**_drop_call_fields(extras), "parts": format_finished(fitted)})
@@ -260,7 +259,7 @@ def _restore_calls(extras: dict[str, Any], calls: list[dict[str, str]], *, offer
 
     others = _drop_call_fields(extras)
     fitted_calls = _fit_calls(calls)
-    if fitted_calls != [*map(format_call, calls)]:  # some have lost their arguments
+    if fitted_calls != [*map(format_call, calls)]:  # Some arguments were too large to store.
         others |= {UNFINISHED: "cut"} if offers_calls else {LOST_ARGUMENTS: True}
     return select_extras({**others, "tool_calls": fitted_calls})
 
@@ -278,7 +277,7 @@ def _list_plain_calls(fields: Mapping[str, Any]) -> list[dict[str, str]]:
 
 
 def _list_plain_finished(fields: Mapping[str, Any]) -> list[Finished]:
-    """Return the finished calls in a message's fields, or [] if their arguments are not JSON serialisable."""
+    """Return a message's finished tool calls, or [] if their arguments are not JSON serialisable."""
     try:
         return list_finished(list_items(fields))
     except (TypeError, ValueError, RecursionError):
@@ -346,7 +345,7 @@ def _is_known_silence(message: Mapping[str, Any], content: Any, metadata: Mappin
         return True
     if is_stream(content):
         return explains_silent_stream(content)
-    if metadata.get("parts"):  # an unknown part may contain the text
+    if metadata.get("parts"):  # An unrecognised part could contain the reply's text.
         return False
-    # It is clearly empty if the text field is present, or if there are no unknown fields that could hold text.
+    # The reply is really empty if it has a text field, or has no unknown fields that could contain text.
     return "content" in message or "text" in message or message.keys() - {"role"} <= {*_API_FIELDS, *_OWN_FIELDS}

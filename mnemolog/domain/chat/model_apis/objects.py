@@ -39,7 +39,7 @@ def dump_nested(value: Any, depth: int = 0) -> Any:
 def dump_object(value: Any) -> Any:
     """Convert an SDK object to a dict, adding a role to LangChain messages. Other values are unchanged."""
     if hasattr(value, "model_dump"):
-        # Importing pydantic for `isinstance` would slow down the client's start.
+        # Avoid `isinstance`, since importing pydantic would slow down client startup.
         is_pydantic = hasattr(type(value), "__pydantic_serializer__")
         value = _dump_model(value) if is_pydantic else value.model_dump(mode="json", exclude_none=True)
 
@@ -55,7 +55,7 @@ def is_joined_stream(reply: object) -> bool:
 
 def _dump_model(model: Any) -> Any:
     aliases = {"by_alias": True} if type(model).__module__.startswith(SDKS_WITH_ALIASES) else {}
-    # SDKs build their objects without validation, so a compatible server's field may have another type.
+    # Suppress warnings, since SDKs skip validation and compatible servers may return unexpected types.
     fields = model.model_dump(exclude_none=True, warnings=False, **aliases)
     if not isinstance(fields, dict):  # A root model may not dump to a dict.
         return fields
@@ -73,7 +73,7 @@ def _convert_langchain_message(fields: Mapping[str, Any]) -> dict[str, Any]:
     for name in _LANGCHAIN_FIELDS:
         message[name] = fields.get(name)
 
-    # A normal finish reason is only needed to show that streamed calls or an empty reply are complete.
+    # Keep a normal finish reason only if it is needed to show that streamed calls or an empty reply are complete.
     reason = find_reason(fields.get("response_metadata"))
     if reason and (classify_reason(reason) or fields.get("tool_call_chunks") or not fields.get("content")):
         message["finish_reason"] = reason

@@ -17,9 +17,9 @@ Failure = Literal["failed", "denied"]
 FAILURE = "mnemolog.failure"
 """Marks a result whose call did not succeed. Its value is a `Failure`."""
 _FAILURES: Mapping[str, Failure] = {
-    # Bedrock, LangChain and OpenAI's Responses API use these as the `status`.
+    # Failure statuses in Bedrock, LangChain and OpenAI's Responses API.
     **dict.fromkeys(("error", "failed"), "failed"),
-    # Vercel's part, event and output types, and its UI message states.
+    # Failure types and states in Vercel's AI SDK.
     **dict.fromkeys(("tool-error", "tool-input-error", "tool-output-error"), "failed"),
     **dict.fromkeys(("output-error", "error-text", "error-json"), "failed"),
     **dict.fromkeys(("denied", "tool-output-denied", "output-denied", "execution-denied"), "denied"),

@@ -68,7 +68,7 @@ def get_text(part: Any) -> str | None:
 def strip_media(part: Any) -> Any:
     """Return a part without its media data. `join_parts` gives the same text for the result."""
     if kind := _find_media_kind(part):
-        # Keep the type, which shows which API the question was written for.
+        # Keep the part's type, which identifies the model API.
         type_name = part.get("type") if isinstance(part, Mapping) else None
         if type_name is None:
             return {"mime_type": f"{kind}/*"}

@@ -42,7 +42,7 @@ def flatten_content(content: Sequence[Any]) -> list[Any]:
     """Flatten a reply's content into a list of parts. The content may include nested messages or text fragments."""
     if all(element is None or isinstance(element, str) for element in content):
         return [join_pieces([element or "" for element in content])]
-    # A response may include the conversation that it continues.
+    # Skip any earlier messages that the response echoes from the request.
     start = max((place + 1 for place, element in enumerate(content) if is_from_request(element)), default=0)
     parts: list[Any] = []
     for element in content[start:]:
@@ -94,7 +94,7 @@ def _unwrap(reply: Mapping[str, Any]) -> Any:
         case {"role": str()} | {"content": str() | [*_]} if "outputs" not in reply:
             return None
         case {"choices": [*choices]} | {"candidates": [*choices]}:
-            # In a stream with several choices, a chunk can contain any of them.
+            # Select the choice with index 0, which may be missing from this chunk.
             return next((choice for choice in choices if isinstance(choice, Mapping) and not choice.get("index")), {})
         case {"message": {} as inner} | {"delta": {} as inner} | {"content": {} as inner}:
             return inner

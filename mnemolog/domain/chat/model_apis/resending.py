@@ -22,7 +22,7 @@ _STREAMED_TEXTS = ("content", "reasoning", "reasoning_content")
 _ONLY_IN_REPLIES = ("annotations", "created_by", "parsed", "parsed_arguments", "parsed_output")
 """Clients and providers add these fields to a reply, and strict servers reject them in a request."""
 _FORM_ERRORS = (AttributeError, KeyError, RecursionError, TypeError, ValueError)
-"""These errors mean that a reply only resembles a known format."""
+"""The errors raised when a reply looks like a known format but is not valid."""
 _ANTHROPICS_PARTS = {"text": "text", "image": "source", "document": "source"}
 _RESPONSES_PARTS = {"input_text": "text", "input_image": "type", "input_file": "type"}
 """The part types that each API allows in a tool result, mapped to a field that identifies that API's format."""
@@ -44,7 +44,7 @@ class Result(NamedTuple):
         if not are_known or set(content_fields) <= {"text"}:
             return self.text
 
-        # Media are unchanged. Texts are truncated to fit, and blank ones are dropped.
+        # Truncate text parts and drop blank ones, leaving media unchanged.
         return [
             {**part, "text": fit_result(str(part["text"]))} if field == "text" else part
             for field, part in zip(content_fields, self.parts, strict=True)
@@ -90,7 +90,6 @@ def format_paused(message: Item) -> Item | None:
 
 
 def _repair_texts(value: Any) -> Any:
-    """Replace lone surrogates, which provider clients cannot encode."""
     if isinstance(value, Mapping):
         return {_repair_texts(name): _repair_texts(field) for name, field in value.items()}
     if isinstance(value, list | tuple):

@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Any
 
 MOST_ELEMENTS = 100_000
-"""A limit is needed because generators can be infinite."""
+"""The maximum number of elements to read from an iterable, which may be infinite."""
 _CONVERTERS = ("_asdict", "to_dicts", "to_pylist", "to_dict", "tolist", "to_list")
 """The conversion methods of SQLAlchemy, Polars, Arrow, pandas and NumPy objects."""
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
@@ -32,13 +32,13 @@ class FailedRead:
 def unpack_value(value: Any) -> Any:
     """Convert an object to a dict or list of its values. Anything else is returned unchanged."""
     if hasattr(type(value), "__dataclass_fields__"):
-        import dataclasses  # Every hook loads this module, so it must import quickly.
+        import dataclasses  # Imported lazily to keep hook startup fast.
 
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping | list | tuple | str | bytes | bytearray | memoryview | BaseException | Enum):
         return value
 
-    with suppress(Exception):  # If the object is not what it seemed to be, fall back to its `str`.
+    with suppress(Exception):  # If unpacking fails, the caller falls back to `str`.
         return _unpack_container(value)
     return value
 
@@ -53,7 +53,8 @@ def _unpack_container(value: Any) -> Any:
     kind: Any = type(value)
     if hasattr(kind, "iterrows"):
         return _read_frame(value)
-    if hasattr(kind, "reset_index") and not value.index.is_unique:  # A dict would drop duplicate labels.
+    # Return pairs, since a dict would drop duplicate labels.
+    if hasattr(kind, "reset_index") and not value.index.is_unique:
         return [*value.items()]
     if str(getattr(value, "dtype", "")).startswith("datetime64"):  # NumPy would give nanoseconds.
         value = value.astype(str)

@@ -62,8 +62,8 @@ def format_results(results: Sequence[Any], room: int) -> list[str]:
     """Format results that are stored together, truncating the longest if they don't fit in `room`."""
     texts = [*map(format_result, results)]
 
-    # Starting with the shortest, give each text an equal share of the remaining room. The first to exceed it sets the
-    # limit.
+    # Find the size limit: going from shortest to longest, stop at the first text that exceeds an equal share of the
+    # remaining space.
     for place, size in enumerate(sorted(map(measure_json, texts))):
         share = room // (len(texts) - place)
         if size > share:
@@ -95,7 +95,7 @@ def fit_result(text: str, room: int | None = None) -> str:
         return text
     room = RESULT_BYTES if room is None else room
 
-    # Characters vary in size, so one cut may not be enough.
+    # Truncate repeatedly until the text fits, since characters vary in encoded size.
     fitted, length = text, len(text)
     while length and (size := measure_json(fitted)) > room:
         length = length * max(room - _PLACEHOLDER_BYTES, 0) // size
@@ -142,12 +142,12 @@ class _ResultWriter:
         try:
             return self._convert(value, depth)
         except Exception as error:
-            # Infinitely nested values may also branch, so give up on the whole value rather than on each branch.
+            # Propagate a RecursionError to the top, since handling it in each branch could take exponential time.
             if isinstance(error, RecursionError) and depth > 1:
                 raise
             return self._make_placeholder(value)
         finally:
-            # Write objects that refer to each other only once, rather than once per path between them.
+            # Leave objects in a cycle marked as visited, so that each is serialised only once.
             if self._cycle_count == earlier_cycles:
                 del self._entered[id(value)]
 
@@ -160,7 +160,7 @@ class _ResultWriter:
             value = unpack_value(_dump_fields(value))
 
         if isinstance(value, int):
-            str(value)  # Raises ValueError, as `json.dumps` would, if it has thousands of digits.
+            str(value)  # Raise ValueError now if the integer is too large for `json.dumps`.
         if isinstance(value, _Scalar):
             return value
         if isinstance(value, Mapping):
@@ -169,7 +169,7 @@ class _ResultWriter:
             return [self._convert_member(element, depth + 1) for element in value]
         if isinstance(value, _Bytes):
             return _decode_text(bytes(value))
-        if isinstance(value, BaseException):  # The message alone may be empty, or look like a success.
+        if isinstance(value, BaseException):  # Include the exception type, so that the result is clearly an error.
             return f"{type(value).__name__}: {value}".removesuffix(": ")
 
         text = describe_value(value)

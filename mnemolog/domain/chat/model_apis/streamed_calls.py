@@ -68,7 +68,7 @@ class _ObjectReader:
                 if self._depth == 0:
                     return True
 
-        # If the piece ends with a backslash, this gives 0, so the next piece starts with an escaped character.
+        # Carry a trailing backslash over, so that the next chunk's first character is treated as escaped.
         self._escaped_place -= len(piece)
         return False
 
@@ -139,7 +139,7 @@ class _Drafts:
         for item in items:
             if name == "content_block_start" and self._reuses_id(item, index):
                 self._begin({**item}, index)
-                # Two calls share this id, so it cannot be used to identify either.
+                # Two calls share this id, so stop using it for lookups.
                 self._by_id[calls.get_id(item)] = _Draft({})
             else:
                 self._add_item(item, index)
@@ -153,7 +153,6 @@ class _Drafts:
         return index not in self._by_index and calls.is_call(item) and calls.get_id(item) in self._by_id
 
     def _track_boundary(self, name: str, event: Item, new_drafts: Sequence[_Draft]) -> None:
-        """Record which calls an event opens or closes."""
         if _OPENING.search(name):
             for draft in new_drafts:
                 draft.is_open = not calls.get_arguments(draft.item)
@@ -257,8 +256,8 @@ def _split_event(name: str, payload: Item) -> tuple[list[Item], list[Item]]:
 
     wraps_fragments = is_piece(name) and fragments
     if name and not wraps_fragments and (calls.is_call(payload) or calls.is_result(payload)):
-        return [payload], langchain_fragments  # Do not look for further calls inside its arguments or output.
-    if langchain_fragments:  # The rest of the chunk is just LangChain's guess and the provider's raw pieces.
+        return [payload], langchain_fragments  # Don't search for nested calls in the arguments or output.
+    if langchain_fragments:  # Ignore the rest of a LangChain chunk, which duplicates these fragments.
         return [], langchain_fragments
     return [*_find_items(name, payload, message)], fragments
 
@@ -269,7 +268,7 @@ def _has_parsed_arguments(fragment: Item) -> bool:
 
 
 def _will_continue(call: Item) -> bool:
-    """Return whether Gemini indicates that more of a call will follow."""
+    """Return whether Gemini indicates that the call continues in a later chunk."""
     return bool(call.get("willContinue") or call.get("will_continue"))
 
 

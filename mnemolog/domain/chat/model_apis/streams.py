@@ -36,7 +36,7 @@ class MessageBreaks:
 
     def __init__(self) -> None:
         self._index: object = None
-        self._ends_with_space = True  # so that the first message gets no break
+        self._ends_with_space = True  # Avoid a line break before the first message.
 
     def separate(self, event: Any, words: str) -> str:
         """Return an event's text, preceded by a line break if it would otherwise run into another message."""
@@ -56,7 +56,7 @@ def is_stream(content: Any) -> bool:
     if any(is_chunk(element) or read_event(element) is not None for element in content):
         return True
 
-    # A stream without text can only be recognised by its event names. A list with text parts is still a message.
+    # With no text deltas, fall back to the event names, unless the list has ordinary text parts.
     names = (open_event(element)[0] for element in content if isinstance(element, Mapping))
     return any(is_piece(name) or is_boundary(name) for name in names) and not _read_whole(content)
 

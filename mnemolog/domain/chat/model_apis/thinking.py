@@ -43,11 +43,11 @@ def is_signed_thinking(block: object) -> bool:
     match block:
         case {"format": str(provider)} if provider != "unknown":  # OpenRouter identifies the provider.
             return provider.startswith("anthropic")
-        # The OpenAI Agents SDK uses this form with LiteLLM.
+        # The format that the OpenAI Agents SDK produces with LiteLLM.
         case {"provider_data": {"thinking_blocks": [_, *_] as blocks}}:
             return any(map(is_signed_thinking, blocks))
         case {"encrypted_content": str(signature), "id": str(identifier)} if signature:
-            return not identifier.startswith("rs_")  # OpenAI's own reasoning is not tied to a request.
+            return not identifier.startswith("rs_")  # OpenAI's own reasoning items stay valid if the prompt changes.
 
     holders = [block, *(value for value in block.values() if isinstance(value, Mapping))]
     return kind.startswith("redacted") or any(one.get("signature") or one.get("redacted_content") for one in holders)

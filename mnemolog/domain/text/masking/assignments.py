@@ -31,7 +31,7 @@ _JUDGED_CHARACTERS = 200
 # ---- an assignment, up to the start of its value ---------------------------------------------------------------------
 
 _ANY_SIGN = r"[:=>\d\uff1a\uff1d]|ENV "
-"""Every assignment contains one of these. A digit is enough, as in `password is hunter2`."""
+"""A quick prefilter for assignments. It includes digits, to catch `password is hunter2`."""
 _QUOTE = r"\\?[\"'`]"  # a quote, which may be escaped inside JSON
 _GAP = r"[ \t\u00a0\u202f\u3000]{0,40}+"
 
@@ -70,7 +70,7 @@ _NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"  # splits apiKey or API_KEY into wo
 _PASSCODE_NAME = r"(?:pass(?:word|wd|phrase|code)|(?<![a-z])(?:pass|pwd?|pin|mnemonic))$"
 """Names for secrets that people choose, such as "db password" or "smtp pass"."""
 _AMBIGUOUS_NAMES = frozenset({"pass", "pin", "pwd"})
-"""On their own, these names can also mean other things."""
+"""Names that are too ambiguous to indicate a password on their own."""
 _CREDENTIAL_NAME = r"(?:secret|token|credentials?|(?:api|access|secret|private|account|auth|token) ?key)$"
 """Names for secrets that services issue, such as "client secret" or "openai api key"."""
 _HINT = r"secret|passw|token(?!s|i[sz])|credential|key\b|\b(?:pass|pwd|keys|auth|salt|pepper|seed|signature|cookies?)\b"
@@ -101,9 +101,9 @@ _UNSPACED = r"\u0e00-\u0eff\u3005\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af"  # Tha
 _PUNCTUATION = r"\u00ab\u00bb\u060c\u0964\u2000-\u206f\u3000-\u303f\uff08\uff09\uff0c\uff1b"  # « » … 。
 _SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"  # any character of a password such as `Müller#7`
 _UNSPACED_PART = rf"(?:(?<![\w!])[{_UNSPACED}]{{1,12}}+|[{_UNSPACED}]{{1,4}}+)(?=[!-~]{{3}})"
-"""In scripts without spaces, the sentence continues directly after a password, so only a few such letters count.
+"""Matches a few characters of an unspaced script inside a password, but not the sentence that follows it.
 
-They do not count at the end of the value: `小明2024` is the value in `小明2024请保密`.
+For example, the password in `小明2024请保密` is `小明2024`.
 """
 
 # ---- values ----------------------------------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ def _compile_assignment(*, with_translations: bool) -> re.Pattern[str]:
 
 
 def _find_secret_end(assignment: re.Match[str]) -> int | None:
-    """Return the end position of the value if it is a secret, and otherwise None."""
+    """Return where a value ends if it is a secret, or None otherwise."""
     bar = _choose_bar(assignment)
     if bar is _Bar.NOTHING:
         return None
@@ -215,7 +215,7 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
     if assignment["beside"]:
         return _choose_bar_without_sign(name, bar)
 
-    # Environment variables are uppercase, but so are labels such as `BEFORE:`.
+    # Treat an uppercase name as an environment variable, unless it looks like a label such as `BEFORE:`.
     is_variable = name.isupper() and (assignment["tight"] or "_" in name or bar > _Bar.LONG_RANDOM)
     if is_variable:
         bar = _Bar(bar + 1)
@@ -224,7 +224,7 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
         return bar
     if bar is _Bar.ANY_TEXT and _is_yaml(assignment):
         return bar
-    return min(bar, _Bar.PASSWORD_LIKE)  # A plain word after a colon may be a type or the start of a sentence.
+    return min(bar, _Bar.PASSWORD_LIKE)  # Don't mask a plain word after a colon, which may be a type or ordinary prose.
 
 
 def _choose_bar_without_sign(name: str, bar: _Bar) -> _Bar:
@@ -260,7 +260,6 @@ def _begins_line(assignment: re.Match[str]) -> bool:
 
 
 def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
-    """Return a pattern that matches the whole value."""
     if quote := assignment["quote"]:
         return rf"(?:(?!{re.escape(quote)})(?:\\.|[^\r\n]))*+"  # up to the same quote, unless it is escaped
     if assignment["field"] == ">":
@@ -317,7 +316,7 @@ def _look_ahead(assignment: re.Match[str]) -> str:
 def _is_secret(value: str, bar: _Bar) -> bool:
     if is_placeholder(value) or is_location(value):
         return False
-    if MASK in value and " " not in value:  # Part of it was already masked.
+    if MASK in value and " " not in value:  # The value is already partly masked.
         return bar >= _Bar.PASSWORD_LIKE
     if bar is _Bar.ANY_TEXT:
         return True
@@ -342,7 +341,7 @@ def _is_code(value: str, assignment: re.Match[str]) -> bool:
     if re.search(_CODE_SIGN, value):
         return True
 
-    # In YAML or after an option, a password such as `hunter22` looks like an identifier.
+    # After a password name or a command-line option, don't mistake a value such as `hunter22` for an identifier.
     name = assignment["name"]
     is_password = _weigh_name(name) is _Bar.ANY_WORD and "pass" not in value.lower()
     if is_password or name.startswith("--"):

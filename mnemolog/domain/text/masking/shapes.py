@@ -20,7 +20,7 @@ _TOKENS = (
     r"(?:npm|hf|gsk)_[A-Za-z0-9]{30,}|xai-[A-Za-z0-9]{40,}|pypi-AgE[\w-]{20,}|dckr_pat_[\w-]{20,}",
     r"do[opr]_v1_[0-9a-f]{64}|dapi[0-9a-f]{32}|hv[sb]\.[\w-]{24,}|SG\.[\w-]{22}\.[\w-]{43}",
     r"[\w~.-]{2,3}\dQ~[\w~.-]{20,}[\w~-]",  # a client secret of Microsoft Entra
-    r"\d{8,12}:AA[\w-]{30,}|[MNO][\w-]{23,27}\.[GXY][\w-]{5}\.[\w-]{27,}",  # bots of Telegram and Discord
+    r"\d{8,12}:AA[\w-]{30,}|[MNO][\w-]{23,27}\.[GXY][\w-]{5}\.[\w-]{27,}",  # Telegram and Discord bots
     r"AGE-SECRET-KEY-1[A-Z0-9]{58}",
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
@@ -30,7 +30,7 @@ _OPTIONS = r"(?: -[^\s|;&]{1,100}+(?: [^\s|;&-][^\s|;&]{0,100}+)?+){0,8}?"
 _LOGIN = r"(?:login|auth|pass(?:wd)?| (?:-[uU]|--user(?:name)?)[ =](?!-)[^\s|;&]{1,100}+)"
 # Captures six or more characters, either between quotes or as one word.
 _ARGUMENT = r"((?<=')[^'\n]{6,200}+(?=')|(?<=\")[^\"\n]{6,200}+(?=\")|[^\s\"'`]{6,}+)"
-_JUDGED_CHARACTERS = 200  # `is_secret` sees only the start of a value
+_JUDGED_CHARACTERS = 200  # How much of a value is passed to `is_secret`.
 
 
 def _is_given(value: str) -> bool:
@@ -57,7 +57,7 @@ class _Shape(NamedTuple):
 
 _SHAPES = (
     _Shape(
-        "PRIVATE KEY",  # A truncated key ends at its last line of Base64.
+        "PRIVATE KEY",  # Also matches a truncated key, up to its last Base64 line.
         r"()(-----BEGIN [A-Z ]{0,20}PRIVATE KEY(?: BLOCK)?-----"
         r"(?:(?:\s|\\[nr])*+(?:(?:Proc-Type|DEK-Info|Version|Comment):[^\n\\]*|[A-Za-z0-9+/=]{16,}))++"
         r"(?:[\s\\A-Za-z0-9+/=]{0,80}-----END [A-Z ]{0,20}PRIVATE KEY(?: BLOCK)?-----)?)",
@@ -66,10 +66,10 @@ _SHAPES = (
     _Shape(
         r"[\w~.-]{15}",
         rf"((?<![\w-])|(?<=\\n)|(?<=/bot))({'|'.join(_TOKENS)})",
-        lambda token: "xxxxxxxx" not in token.lower(),  # not an example from a manual
+        lambda token: "xxxxxxxx" not in token.lower(),  # Skip documentation placeholders.
     ),
     _Shape("://", r"(://[^\s:/@]{0,100}:)([^\s/]{1,200})(?=@[\w\[$])"),  # postgres://ann:PASSWORD@db
-    # Passwords may contain slashes, but a number followed by a slash is a port and path.
+    # Matches URL passwords that contain slashes, but not a port followed by a path.
     _Shape("://", r"(://[^\s:/@]{0,100}:)(?!(?:\d{1,5}|(?i:port))/)([\w+][^\s@\"',]{5,200}+)(?=@[\w\[])"),
     _Shape("://", r"(://)([\w-]{20,200}+)(?=@\w)", is_random),  # https://TOKEN@github.com
     _Shape("hooks", r"(hooks\.slack\.com/services/|/api/webhooks/\d{10,20}/)([\w/-]{20,})"),  # Slack and Discord

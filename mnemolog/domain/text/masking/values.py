@@ -7,7 +7,7 @@ import re
 from mnemolog.domain.text.masking.password_names import NAMES
 
 MASK = "[masked]"
-_SAMPLE_CHARACTERS = 64  # `is_random` judges only the start of a value
+_SAMPLE_CHARACTERS = 64  # How much of a value `is_random` examines.
 _RANDOM_SHARE = 0.25
 """The share of unusual character pairs above which a value counts as random. Random text has at least 50%."""
 _CONSONANT = "[b-df-hj-np-tv-xz]"
